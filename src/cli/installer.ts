@@ -19,6 +19,7 @@ import { printErrorEvent } from './output/progress.ts'
 export interface InstallerFlags {
   readonly dryRun?: true
   readonly json?: true
+  readonly verbose?: true
   readonly yes?: true
   /** In milliseconds. */
   readonly timeout: number
@@ -34,6 +35,7 @@ export function addInstallerOptions (
   return command
     .option('--dry-run', 'run the preflight checks and print the planned changes, without making them')
     .option('--json', 'print progress events as JSON, one per line')
+    .option('--verbose', 'also print each change, and each step of a rollback')
     .addOption(new Option('--timeout <duration>', 'roll back if the result is not verified within this time')
       .argParser(parseTimeout).default(parseTimeout(defaultTimeout), defaultTimeout))
     .option('-y, --yes', yesDescription)
@@ -49,7 +51,7 @@ export interface InstallerScope {
 export async function runInstaller (
   flags: InstallerFlags, planner: Planner, { needsSystemd = true, lockDir = HOST_LOCK_DIR }: InstallerScope = {}
 ): Promise<void> {
-  const { dryRun = false, json = false, yes = false, timeout } = flags
+  const { dryRun = false, json = false, verbose = false, yes = false, timeout } = flags
   const controller = new AbortController()
   const abort = (code: ErrorCode, message: string): void => {
     controller.abort(new LockkeeperError(message, { code }))
@@ -62,7 +64,11 @@ export async function runInstaller (
       dryRun,
       lockDir,
       signal: controller.signal,
-      onEvent: event => process.stdout.write(`${formatOutput(event, json, formatPlanEvent, 0)}\n`),
+      onEvent (event) {
+        if (json || verbose || !isDetail(event)) {
+          process.stdout.write(`${formatOutput(event, json, formatPlanEvent, 0)}\n`)
+        }
+      },
       async confirm ({ requiresConsent }, question = 'Continue?') {
         if (requiresConsent || process.stdin.isTTY) await confirm(question, yes, controller.signal)
         timer.refresh()
@@ -84,6 +90,11 @@ function withLeftoverRemoval (planner: Planner): Planner {
   }
 }
 
+/** Reports whether an event is printed only with --verbose or --json. */
+function isDetail (event: PlanEvent): boolean {
+  return event.kind === 'step' && (event.phase === 'apply' || event.phase === 'rollback')
+}
+
 function formatPlanEvent (event: PlanEvent): string {
   switch (event.kind) {
     case 'step': return `[${event.phase}] ${event.message}`
@@ -91,7 +102,7 @@ function formatPlanEvent (event: PlanEvent): string {
     case 'planned': return `[dry-run] would ${event.message}`
     case 'progress': return `  ${event.message}`
     case 'warning': return `warning: ${event.message}`
-    case 'failed': return `[failed] ${event.message}`
+    case 'failed': return `[failed] ${event.message}\n  rolling back`
     case 'done': return event.message
   }
 }

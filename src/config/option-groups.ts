@@ -11,7 +11,7 @@ export const OPTION_GROUPS: Readonly<Record<string, readonly string[]>> = {
   ],
   'Replacing a member:': ['rejoin', 'move-aside'],
   'Safety checks:': ['assume-lost', 'no-fence', 'force', 'replace-cluster'],
-  'Prompts and progress:': ['dry-run', 'check', 'yes', 'timeout', 'json'],
+  'Prompts and progress:': ['dry-run', 'check', 'yes', 'timeout', 'verbose', 'json'],
   'Programs and services:': ['etcd-version', 'etcd-binary', 'etcd-env-file', 'bin-dir', 'no-systemd', 'defaults'],
   'The HTTPS API:': ['tls-cert', 'tls-key', 'san', 'trust-proxy', 'hold'],
   'Logging:': ['log-level', 'log-format'],

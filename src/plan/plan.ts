@@ -19,6 +19,13 @@ export interface QuorumRisk {
 export type RestartGuard =
   (apply: (risk: QuorumRisk | undefined) => Promise<void>, options: ExecuteOptions) => Promise<void>
 
+/** The replacement of a program that the host already has. */
+export interface VersionChange {
+  readonly program: 'Lockkeeper' | 'etcd'
+  readonly from: string
+  readonly to: string
+}
+
 export interface Plan {
   /** Sentences that describe an irreversible outcome. If set, the operator must confirm them. */
   readonly preview?: readonly string[]
@@ -35,6 +42,8 @@ export interface Plan {
   readonly restartGuard?: RestartGuard | undefined
   /** Set if the steps only repair the host, and the request itself is refused. It is thrown once they are committed. */
   readonly refusal?: LockkeeperError | undefined
+  /** The programs that the steps upgrade, or downgrade. */
+  readonly versionChanges?: readonly VersionChange[] | undefined
   /** Describes the outcome, after all steps have succeeded. */
   readonly summarize: () => Promise<string>
 }
@@ -76,7 +85,7 @@ export async function executePlan (planner: Planner, options: ExecuteOptions): P
 }
 
 async function applyPlan (plan: Plan, options: ExecuteOptions, risk?: QuorumRisk): Promise<void> {
-  const { preview, steps, refusal, summarize } = plan
+  const { preview, steps, refusal, versionChanges = [], summarize } = plan
   const { dryRun, confirm, signal, onEvent } = options
   const changes = steps.filter(({ phase }) => phase === 'apply')
   const changed = changes.length > 0
@@ -84,6 +93,7 @@ async function applyPlan (plan: Plan, options: ExecuteOptions, risk?: QuorumRisk
   if (risk !== undefined) onEvent({ kind: 'warning', code: 'QuorumAtRisk', message: risk.message })
   for (const message of preview ?? []) onEvent({ kind: 'preview', message })
   if (dryRun) {
+    for (const change of versionChanges) onEvent({ kind: 'planned', message: `replace ${formatChange(change)}` })
     for (const { description } of changes) onEvent({ kind: 'planned', message: description })
     if (refusal !== undefined) throw refusal
     onEvent({ kind: 'done', changed, message: changed ? 'Dry run: no changes were made.' : 'No changes are needed.' })
@@ -93,5 +103,10 @@ async function applyPlan (plan: Plan, options: ExecuteOptions, risk?: QuorumRisk
   else if (risk !== undefined) await confirm(risk)
   await runTransaction(steps, { signal, onEvent })
   if (refusal !== undefined) throw refusal
-  onEvent({ kind: 'done', changed, message: `${changed ? '' : 'Already up to date. '}${await summarize()}` })
+  const outcomes = changed ? versionChanges.map(change => `Replaced ${formatChange(change)}.`) : ['Already up to date.']
+  onEvent({ kind: 'done', changed, message: [...outcomes, await summarize()].join(' ') })
+}
+
+function formatChange ({ program, from, to }: VersionChange): string {
+  return `${program} ${from} with ${from === to ? 'another build of that version' : to}`
 }

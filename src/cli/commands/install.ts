@@ -11,7 +11,7 @@ import { planK0sInstall } from '../../guard/install.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { parseExtraFlags } from '../../member/etcd/config.ts'
 import type { PlanContext } from '../../plan/context.ts'
-import type { Plan } from '../../plan/plan.ts'
+import type { Plan, Planner } from '../../plan/plan.ts'
 import { planMemberInstall } from '../../platforms/systemd/member.ts'
 import type { MemberRequest } from '../../platforms/systemd/member.ts'
 import { planServerInstall } from '../../platforms/systemd/server.ts'
@@ -19,6 +19,7 @@ import type { ServerRequest } from '../../platforms/systemd/server.ts'
 import { emptyConfig, mergeConfig, readServiceConfig } from '../../platforms/systemd/service-config.ts'
 import type { ServiceConfig } from '../../platforms/systemd/service-config.ts'
 import type { InitRequest } from '../../platforms/systemd/steps/bootstrap.ts'
+import { listProgramChanges } from '../../platforms/systemd/steps/program.ts'
 import { INHERITED_FD, runSubcommand } from '../../platforms/systemd/steps/subcommand.ts'
 import type { ServiceRole } from '../../platforms/systemd/units.ts'
 import { stageRestore } from '../../restore/stage.ts'
@@ -72,6 +73,14 @@ function createSubcommand (role: ServiceRole, defaultDir: string, defaultTimeout
     .option('--defaults', 'reset the options of an installed service to their defaults')
 }
 
+/** Runs the installer, which also names the version of Lockkeeper that it replaces. */
+async function runInstall (flags: InstallFlags, planner: Planner): Promise<void> {
+  await runInstaller(flags, async context => {
+    const plan = await planner(context)
+    return { ...plan, versionChanges: [...await listProgramChanges(), ...plan.versionChanges ?? []] }
+  })
+}
+
 function installServerCommand (): Command {
   const command = createSubcommand('server', '/var/lib/lockkeeper', '5m')
     .summary('install the join API')
@@ -90,7 +99,7 @@ Examples:
   const listen = options.find(option => option.name() === 'listen')
   listen?.default(listen.defaultValue, SERVICE_LISTEN)
   const getGivenOptions = addServiceOptions(command, options)
-  return command.action(async (flags: InstallFlags) => runInstaller(flags, async context => {
+  return command.action(async (flags: InstallFlags) => runInstall(flags, async context => {
     const given = getGivenOptions()
     const config = await chooseConfig('server', given, [], flags, context)
     const keptOptions = CLUSTER_OPTIONS.filter(name => config.has(name) && !(name in given))
@@ -156,7 +165,7 @@ Examples:
   return command.action(async (_token: unknown, flags: InstallMemberFlags) => {
     // Hide the token from `ps`.
     process.title = 'lockkeeper install'
-    await runInstaller(flags, async context => {
+    await runInstall(flags, async context => {
       const { tokenFile, dataDir, binDir, etcdVersion, moveAside, rejoin = false, dryRun = false } = flags
       const operands = parseOperands(command)
       const hasToken = (operands.argument ?? tokenFile ?? process.env['LOCKKEEPER_TOKEN']) !== undefined

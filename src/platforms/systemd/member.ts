@@ -47,7 +47,7 @@ import type { ServiceConfig } from './service-config.ts'
 import { planBootstrap } from './steps/bootstrap.ts'
 import type { BootstrapPlan, InitRequest } from './steps/bootstrap.ts'
 import { ensureDataDir, ensurePrivate, requireSafeFromPurge, resolveDataDir } from './steps/data-dir.ts'
-import { planEtcdBinary } from './steps/etcd-binary.ts'
+import { listEtcdChanges, planEtcdBinary } from './steps/etcd-binary.ts'
 import type { EtcdBinaryPlan, EtcdBinaryRequest } from './steps/etcd-binary.ts'
 import { createSymlink, entryExists } from './steps/files.ts'
 import { guardMemberStart, moveAsideStep } from './steps/membership.ts'
@@ -210,6 +210,7 @@ async function planSteps (
   return {
     inputs: [...listMemberInputs(request, host), ...init?.pkiDir === undefined ? [] : [init.pkiDir]],
     steps,
+    versionChanges: await listEtcdChanges(etcd, existing.dataVersion),
     restartGuard: affectsQuorum ? guardRestart(async () => loadMemberEtcdOptions(host)) : undefined,
     summarize: async () => summarize(host, bootstrap, isWaitingForPeers())
   }

@@ -54,9 +54,9 @@ async function listDifferences (machine: Machine): Promise<string[]> {
 
 t.test('flags from the environment are compared, and the remedy survives a power cut', async t => {
   await restartTheirEtcd('EnvironmentFile=/etc/etcd.conf\nExecStart=/usr/bin/etcd', formatEnvFile(theirFlags))
-  t.match(await theirs.mustRun(`./lockkeeper install server ${listServerFlags(SETUP, PKI_DIR).join(' ')} 2>&1`),
-    RECORD_STEP)
-  t.notMatch(await theirs.mustRun('lockkeeper install server 2>&1'), RECORD_STEP, 'a rerun changes nothing')
+  const serverFlags = listServerFlags(SETUP, PKI_DIR).join(' ')
+  t.match(await theirs.mustRun(`./lockkeeper install server --verbose ${serverFlags} 2>&1`), RECORD_STEP)
+  t.notMatch(await theirs.mustRun('lockkeeper install server --verbose 2>&1'), RECORD_STEP, 'a rerun changes nothing')
 
   for (const machine of [second, third]) {
     const args = `member ${await createToken(theirs)}`

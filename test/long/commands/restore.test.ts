@@ -3,6 +3,7 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { loadEtcdOptions, withEtcd } from '../../../src/etcd/connect.ts'
+import { withMemberEtcd } from '../../../src/member/etcd/access.ts'
 import { findEtcdutl } from '../../../src/member/etcd/etcdutl.ts'
 import { findTestEtcd } from '../../support/etcd.ts'
 import { RunNode } from '../../support/run-node.ts'
@@ -19,12 +20,15 @@ t.test('a backup is restored while `run` is stopped, and while it is running', {
   await node.write('later')
   await node.stop()
 
-  t.match(await node.restore(backup), { code: 0, stdout: `run --data-dir ${node.dataDir} --listen` })
+  const quiet = await node.restore(backup)
+  t.match(quiet, { code: 0, stdout: `run --data-dir ${node.dataDir} --listen` })
+  t.notMatch(quiet.stdout, '[apply]')
   const running = await node.run()
   t.equal(await node.read(), 'saved', '`run` needs no token')
 
   await node.write('later')
-  t.match(await node.restore('--force', backup), { code: 0, stdout: '`lockkeeper run` serves cluster' })
+  t.match(await node.restore('--force', '--verbose', backup),
+    { code: 0, stdout: /\[apply\].*`lockkeeper run` serves cluster/s })
   t.equal(await node.read(), 'saved')
   t.equal(await running.stop(), 0, 'the same process has served the restored data')
 })
@@ -73,8 +77,7 @@ t.test('only a survivor under the same CAs keeps its viewer tokens, and no revok
   await token('revoke', revoked)
   // More than fit into one transaction.
   const others = Array.from({ length: 150 }, (_, index) => `zzz${100 + index}`)
-  const { etcd } = await node.readMember()
-  await withEtcd(await loadEtcdOptions(etcd!, 'probe'), async ({ store }) => {
+  await withMemberEtcd(await node.readMember(), async ({ store }) => {
     for (const id of others) {
       const value = JSON.stringify({ id, hash: '', role: 'viewer', usedBy: [], createdAt: new Date().toISOString() })
       await store.txn({ compare: [], success: [{ op: 'put', key: `tokens/${id}`, value }] }, CALL)

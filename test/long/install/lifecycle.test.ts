@@ -33,7 +33,7 @@ t.test('on a three-host cluster', async t => {
   })
 
   await t.test('install member --init starts a healthy node with the given cluster settings', async t => {
-    const output = await first.mustRun('umask 077; ./lockkeeper install member --init --max-members=3')
+    const output = await first.mustRun('umask 077; ./lockkeeper install member --init --max-members=3 --verbose')
     t.match(output, /enable lockkeeper\.service/)
     t.equal(await first.mustRun(`systemctl is-active ${SERVICES}`), ALL_ACTIVE)
     t.equal(await first.mustRun('lockkeeper health'), 'ok\n')
@@ -94,7 +94,9 @@ t.test('on a three-host cluster', async t => {
   await t.test('reinstalling a member to upgrade Lockkeeper does not restart etcd', async t => {
     const etcdPid = await second.mustRun('pidof etcd')
     const serverPid = await second.mustRun(SERVER_PID)
-    await second.mustRun('echo new-version >> lockkeeper; umask 077; ./lockkeeper install member')
+    const output = await second.mustRun('echo new-version >> lockkeeper; umask 077; ./lockkeeper install member')
+    t.match(output, /Replaced Lockkeeper \S+ with another build/)
+    t.notMatch(output, '[apply]')
     t.equal(await second.mustRun('pidof etcd'), etcdPid)
     t.not(await second.mustRun(SERVER_PID), serverPid, 'the join API runs the new build')
     t.equal((await second.run('cmp lockkeeper /usr/local/bin/lockkeeper && systemctl restart etcd')).code, 0)

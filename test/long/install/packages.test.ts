@@ -61,7 +61,7 @@ t.test('on hosts with an etcd package', async t => {
     await first.mustRun('systemctl restart etcd')
     t.match(await install(first, 'member'), { code: 0, last: { changed: false } })
     t.equal(await readVersion(first), '3.5.33')
-    await first.mustRun('lockkeeper install member --etcd-version 3.6')
+    t.match(await first.mustRun('lockkeeper install member --etcd-version 3.6'), 'Replaced etcd 3.5.33 with 3.6.17.')
     t.equal(await readVersion(first), '3.6.17')
     t.match(await install(first, 'member --etcd-version 3.6'), { code: 0, last: { changed: false } })
   })

@@ -83,7 +83,7 @@ export async function runOnTerminal (machine: Machine, command: string, answer: 
 
 /** Runs a command until it prints `step`, then kills it. Returns its output. */
 export async function killAtStep (machine: Machine, command: string, step: string): Promise<string> {
-  return machine.mustRun(`: > log; ${command} > log 2>&1 & pid=$!
+  return machine.mustRun(`: > log; ${command} --verbose > log 2>&1 & pid=$!
     until grep -q '${step}' log || ! kill -0 $pid; do sleep 0.01; done
     kill -KILL $pid; wait; cat log`)
 }

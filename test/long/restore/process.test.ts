@@ -64,7 +64,7 @@ async function rejoinAsTold (t: Test, node: RunNode, survivor: RunNode): Promise
 /** Starts a restore, and returns it once it has announced a step. */
 async function startRestore (t: Test, node: RunNode, backup: string, step: string): Promise<Command> {
   const consent = ['--yes', '--force', '--assume-lost']
-  const restore = startCommand(t, ['restore', ...consent, '--no-systemd', ...node.flags, backup])
+  const restore = startCommand(t, ['restore', '--verbose', ...consent, '--no-systemd', ...node.flags, backup])
   await restore.waitFor(step, () => restore.stdout().includes(step) || undefined)
   return restore
 }
@@ -178,7 +178,7 @@ t.test('an interrupted restore', async t => {
   await node.write('later')
 
   await t.test('leaves `run` with its old member, if it has not committed', async t => {
-    const restore = startCommand(t, ['restore', '--yes', '--force', '--from-local-data', ...node.flags])
+    const restore = startCommand(t, ['restore', '--verbose', '--yes', '--force', '--from-local-data', ...node.flags])
     await restore.waitFor('the staging', () => restore.stdout().includes('prepare the restored member') || undefined)
     t.equal(await restore.stop('SIGINT'), 1)
     t.match(restore.output(), 'All changes were rolled back')

@@ -57,7 +57,7 @@ t.test('a restore does not fence a working cluster', async t => {
     await first.mustRun(`cp /etc/lockkeeper/member.yaml .
       echo 'etcd-flags: {election-timeout: "1"}' >> /etc/lockkeeper/member.yaml`)
     const startedAtMs = performance.now()
-    const { output } = await first.run(`${restore}; cat member.yaml > /etc/lockkeeper/member.yaml`)
+    const { output } = await first.run(`${restore} --verbose; cat member.yaml > /etc/lockkeeper/member.yaml`)
     const elapsedMs = Math.round(performance.now() - startedAtMs)
     t.match(output, /stop etcd\.service.*cannot prepare the restored member.*All changes were rolled back/s)
     t.ok(elapsedMs < MAX_FAILURE_MS, `it took ${elapsedMs} ms`)

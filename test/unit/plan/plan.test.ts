@@ -50,3 +50,25 @@ t.test('a plan with a refusal keeps its repairs, and reports no success', async 
   await t.rejects(executePlan(async () => plan, { ...options, dryRun: false }), refusal)
   t.same(calls, ['repair'])
 })
+
+t.test('an upgrade names both versions, also in a dry run', async t => {
+  const messages: string[] = []
+  const plan: PlanModule.Plan = {
+    steps: [applyStep('copy', async () => undefined)],
+    versionChanges: [
+      { program: 'Lockkeeper', from: '0.1.0', to: '0.2.0' }, { program: 'etcd', from: '3.5', to: '3.6.1' }
+    ],
+    summarize: async () => 'Done.'
+  }
+  const options: Omit<PlanModule.ExecuteOptions, 'dryRun'> = {
+    lockDir: scratchDirectory(t),
+    signal: new AbortController().signal,
+    onEvent: ({ message }) => { messages.push(message) },
+    confirm: async () => undefined
+  }
+
+  await executePlan(async () => plan, { ...options, dryRun: true })
+  t.match(messages, ['replace Lockkeeper 0.1.0 with 0.2.0', 'replace etcd 3.5 with 3.6.1'])
+  await executePlan(async () => plan, { ...options, dryRun: false })
+  t.equal(messages.at(-1), 'Replaced Lockkeeper 0.1.0 with 0.2.0. Replaced etcd 3.5 with 3.6.1. Done.')
+})

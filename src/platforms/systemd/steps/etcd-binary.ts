@@ -13,6 +13,7 @@ import { checkRevocationLists } from '../../../member/etcd/revocation-lists.ts'
 import { validateEtcdArgs } from '../../../member/etcd/spawn.ts'
 import { ETCD_BINARY_VARIABLE } from '../../../member/state/env-file.ts'
 import type { PlanContext } from '../../../plan/context.ts'
+import type { VersionChange } from '../../../plan/plan.ts'
 import type { Step } from '../../../plan/transaction.ts'
 import { isPackaged } from '../packages.ts'
 import { findAccessError } from '../preflight/access.ts'
@@ -95,6 +96,22 @@ export async function planEtcdBinary (
     }
   }
   return { steps, sourcePath, path, needsRestart, upgrade }
+}
+
+/**
+ * Compares the etcd that the service is set up with, and the planned one.
+ * @param dataVersion stands in for the former, if the operator has already overwritten it with the next minor version
+ */
+export async function listEtcdChanges (
+  { sourcePath, upgrade }: EtcdBinaryPlan, dataVersion: string | undefined
+): Promise<VersionChange[]> {
+  const currentPath = await readInstalledPath('member', 'etcd-binary')
+  if (currentPath === undefined || (currentPath === sourcePath && upgrade === undefined)) return []
+  const [current, planned] = await Promise.all([readBinaryVersion(currentPath), readBinaryVersion(sourcePath)])
+  if (current === undefined || planned === undefined) return []
+  const [from, to] = [formatVersion(current), formatVersion(planned)]
+  if (from !== to) return [{ program: 'etcd', from, to }]
+  return upgrade === undefined || dataVersion === undefined ? [] : [{ program: 'etcd', from: dataVersion, to }]
 }
 
 /** Returns undefined if an earlier command has made the upgrade, so that this one can still repair the member. */

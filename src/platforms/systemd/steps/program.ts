@@ -3,13 +3,17 @@ import { createHash } from 'node:crypto'
 import { readFile, realpath } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isSea } from 'node:sea'
+import { parseVersion } from '../../../etcd/version.ts'
 import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import { findPathOwner } from '../../../lib/path-owner.ts'
 import { SELF_COMMAND } from '../../../lib/program.ts'
 import { quoteShellArg } from '../../../lib/sanitize.ts'
+import { VERSION } from '../../../lib/version.ts'
 import { findExistingAncestor } from '../../../member/storage/disk.ts'
+import type { VersionChange } from '../../../plan/plan.ts'
 import type { Step } from '../../../plan/transaction.ts'
 import { findAccessError, requireAccess } from '../preflight/access.ts'
+import { runSystemTool } from '../systemctl.ts'
 import { CONFIG_DIR } from '../units.ts'
 import { chooseBinDir, DEFAULT_BIN_DIR, ensureProgram, readInstalledBinDir, recordBinDir } from './bin-dir.ts'
 import { ensureAbsent, ensureFile, isReadOnly } from './files.ts'
@@ -53,6 +57,22 @@ export async function planProgram (user: string, requestedDir: string | undefine
     searchPath: directory === DEFAULT_BIN_DIR ? undefined : `${directory}:${SYSTEMD_PATH}`,
     digest: createHash('sha256').update(content).digest('hex')
   }
+}
+
+/**
+ * Compares the Lockkeeper that the services run with this one. Returns nothing if they are the same, or if the
+ * installed one is missing or broken. npm replaces its own installation beforehand, so that is always the same.
+ */
+export async function listProgramChanges (): Promise<VersionChange[]> {
+  const binDir = await readInstalledBinDir()
+  if (binDir === undefined) return []
+  const path = join(findProgramDir(binDir), 'lockkeeper')
+  const isRunning = await realpath(path).catch(() => undefined) === process.execPath
+  if (isRunning || findPathOwner(path).kind !== 'root') return []
+  const from = await runSystemTool('timeout', '10', path, '--version').catch(() => '')
+  if (parseVersion(from) === undefined) return []
+  const isSame = from === VERSION && (!isSea() || (await readFile(path)).equals(await readFile(process.execPath)))
+  return isSame ? [] : [{ program: 'Lockkeeper', from, to: VERSION }]
 }
 
 /** npm may own the name in the directory for programs, so its launcher goes elsewhere. */
