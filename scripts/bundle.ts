@@ -76,11 +76,24 @@ export async function bundleChunks (): Promise<Chunks> {
     platform, target, minifyWhitespace, format: 'cjs', banner: '"use strict";', supported: { 'dynamic-import': false }
   }
   const files = await Promise.all(outputFiles.map(async ({ path, text }) => {
-    const { code } = await transform(text, toCommonJs)
+    // The loader wraps each chunk in a function, which cannot begin with a shebang.
+    const { code } = await transform(text.replace(/^#!.*/, ''), toCommonJs)
     return [relative(DIST, path), code] as const
   }))
   const loader = readFileSync(join(EMBEDDED, 'loader.cjs'), 'utf8')
   return { files: new Map([...files, [ENTRY_POINT, loader]]), metafile }
+}
+
+/** Lists the chunks of some source files, and all that those import statically, by their paths in `dist/`. */
+export function listImportedChunks ({ outputs }: Metafile, sources: readonly string[]): string[] {
+  const paths = new Set(Object.keys(outputs).filter(path => sources.includes(outputs[path]?.entryPoint ?? '')))
+  if (paths.size !== sources.length) throw new Error(`not each of these has a chunk: ${sources.join(', ')}`)
+  for (const path of paths) {
+    for (const { path: imported, kind, external } of outputs[path]?.imports ?? []) {
+      if (kind === 'import-statement' && external !== true) paths.add(imported)
+    }
+  }
+  return [...paths].map(path => relative(DIST, join(ROOT, path)))
 }
 
 /** Builds `dist/lockkeeper.js` and `dist/LICENSES`. */

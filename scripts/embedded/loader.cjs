@@ -5,13 +5,25 @@
  */
 'use strict'
 const { readFileSync } = require('node:fs')
-const { isBuiltin } = require('node:module')
+const { isBuiltin, wrap } = require('node:module')
 const { basename, dirname, join } = require('node:path')
-const { getRawAsset, isSea } = require('node:sea')
-const { compileFunction } = require('node:vm')
+const sea = require('node:sea')
+const { Script } = require('node:vm')
+
+const { getRawAsset, isSea } = sea
+/** The executable's Node has this function, which Node 20 and its types lack. */
+const assetKeys = new Set(isSea() ? /** @type {() => string[]} */ (Reflect.get(sea, 'getAssetKeys'))() : [])
 
 /** @type {Map<string, object>} The exports of each chunk that has been required, by its path in `dist/`. */
 const chunks = new Map()
+
+/** Modules that many chunks import, and that few commands use. None of them is a function. */
+const DEFERRED_BUILTINS = ['node:child_process', 'node:readline', 'node:readline/promises', 'node:stream/consumers']
+
+/** @param {string} name */
+function requireBuiltin (name) {
+  return DEFERRED_BUILTINS.includes(name) ? defer(() => require(name)) : require(name)
+}
 
 /** @param {string} path */
 function requireChunk (path) {
@@ -45,11 +57,23 @@ function defer (create) {
 function run (path, source) {
   const loaded = { exports: {} }
   /** @param {string} specifier */
-  const resolve = specifier => isBuiltin(specifier) ? require(specifier) : requireChunk(join(dirname(path), specifier))
-  const parameters = ['exports', 'require', 'module', '__filename', '__dirname']
-  const body = compileFunction(new TextDecoder().decode(source), parameters, { filename: path })
+  const resolve = specifier => isBuiltin(specifier)
+    ? requireBuiltin(specifier)
+    : requireChunk(join(dirname(path), specifier))
+  const script = new Script(wrap(new TextDecoder().decode(source)), { filename: path, cachedData: findBytecode(path) })
+  /** @type {(...args: unknown[]) => void} */
+  const body = script.runInThisContext()
   body(loaded.exports, resolve, loaded, __filename, __dirname)
   return loaded.exports
+}
+
+/**
+ * Returns a chunk's compiled code, if the executable has it. V8 compiles the source instead if it rejects that.
+ * @param {string} path
+ */
+function findBytecode (path) {
+  const key = `${path}.cache`
+  return assetKeys.has(key) ? new Uint8Array(/** @type {ArrayBuffer} */ (getRawAsset(key))) : undefined
 }
 
 requireChunk('main.js')

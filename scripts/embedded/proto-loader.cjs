@@ -11,7 +11,10 @@ const { Root, Service } = require('protobufjs/light')
  * @param {import('protobufjs').IConversionOptions} options
  */
 exports.fromJSON = (schema, options) => {
-  const namespace = /** @type {import('protobufjs').Namespace} */ (Root.fromJSON(schema).lookup('etcdserverpb'))
+  // `Root.fromJSON` would also resolve every message, and generate its constructor. A call does that for its own.
+  const root = new Root().addJSON(schema.nested ?? {})
+  Reflect.apply(Reflect.get(root, '_resolveFeaturesRecursive'), root, [Reflect.get(root, '_edition')])
+  const namespace = /** @type {import('protobufjs').Namespace} */ (root.lookup('etcdserverpb'))
   const services = namespace.nestedArray.filter(nested => nested instanceof Service)
   return Object.fromEntries(services.map(service => {
     const name = `${namespace.name}.${service.name}`
