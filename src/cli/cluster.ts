@@ -102,11 +102,17 @@ async function suggestSetup (dataDir: string): Promise<string> {
     'If `lockkeeper install` or `lockkeeper restore` was interrupted on this host, run the same command again'
 }
 
-/** Runs `action` like {@link withClusterAccess}, and also provides a view cache and the admission policy. */
-export async function withCluster<T> (target: Target, action: (cluster: Cluster) => Promise<T>): Promise<T> {
+/**
+ * Runs `action` like {@link withClusterAccess}, and also provides a view cache and the admission policy.
+ * @param readsOnce opens no watch, for a command that does not wait for changes
+ */
+export async function withCluster<T> (
+  target: Target, action: (cluster: Cluster) => Promise<T>, { readsOnce = false } = {}
+): Promise<T> {
   return await withClusterAccess(target, async access => {
     const known = { savedSettings: access.node?.savedSettings, isK0s: access.server?.k0s !== undefined }
-    const views = startViewCache(access.deps, known)
+    const { deps } = access
+    const views = startViewCache(readsOnce ? { ...deps, store: withoutWatch(deps.store) } : deps, known)
     const { standalone = false, overrides } = access.node ?? {}
     const policy = (): Policy =>
       toPolicy({ ...resolveSettings(views.latest()?.settings ?? {}, standalone), ...overrides })
@@ -116,6 +122,11 @@ export async function withCluster<T> (target: Target, action: (cluster: Cluster)
       await views.close()
     }
   })
+}
+
+/** Returns a store that reports no changes, so that no cache on top of it opens a watch. */
+export function withoutWatch (store: Store): Store {
+  return { ...store, onChange: () => () => undefined }
 }
 
 /** Returns a store whose writes wait as long as etcd does. A server retries a slow write, but a command would fail. */

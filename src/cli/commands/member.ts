@@ -42,7 +42,7 @@ export function listMembersCommand (): Command {
     .summary('list the members of the cluster')
     .addOption(jsonOption())
   return withOptions(command, clusterOptions()).action(async (flags: TargetedFlags & JsonFlag) => {
-    const view = await withCluster(flags.target, readViewOrFail)
+    const view = await withCluster(flags.target, readViewOrFail, { readsOnce: true })
     printResult(reportMembers(view), flags, ({ members }) => formatMemberTable(members))
   })
 }

@@ -67,7 +67,7 @@ export function statusCommand (): Command {
   return withOptions(command, clusterOptions()).action(async (flags: StatusFlags) => {
     if (flags.open === true) return printPageLink(flags)
     if (await printElection(flags)) return
-    return withCluster(flags.target, async cluster => printStatus(cluster, flags))
+    return withCluster(flags.target, async cluster => printStatus(cluster, flags), { readsOnce: flags.watch !== true })
   })
 }
 

@@ -12,14 +12,16 @@ import { watchKeys } from './watch.ts'
 interface KeepAliveRequest { ID: string }
 interface KeepAliveReply { ID: string; TTL: string }
 
-/** Implements the Store port. Starts a watch immediately, which runs until `close` is called. */
+/** Implements the Store port. The first listener starts a watch, which runs until `close` is called. */
 export function createStore (client: ClusterClient, clock: Clock): Store & { close: () => void } {
   const listeners = new Set<(event: WatchEvent) => void>()
   let isWatching = false
-  const watch = watchKeys(client, clock, event => {
+  let isClosed = false
+  let watch: ReturnType<typeof watchKeys> | undefined
+  function notify (event: WatchEvent): void {
     isWatching = event.kind !== 'lost'
     for (const listener of listeners) listener(event)
-  })
+  }
 
   return {
     async txn (txn, options) {
@@ -52,13 +54,15 @@ export function createStore (client: ClusterClient, clock: Clock): Store & { clo
     },
     onChange (listener) {
       listeners.add(listener)
+      if (!isClosed) watch ??= watchKeys(client, clock, notify)
       // A listener that subscribes after the watch was established also needs the initial `resync`.
       if (isWatching) queueMicrotask(() => { if (isWatching && listeners.has(listener)) listener({ kind: 'resync' }) })
       return () => { listeners.delete(listener) }
     },
     close () {
+      isClosed = true
       listeners.clear()
-      watch.stop()
+      watch?.stop()
     }
   }
 }
