@@ -10,7 +10,7 @@ import { createKubernetesTokenStore } from '../tokens/kubernetes-store.ts'
 import { listServerUrls, omitUnsafeUrl } from '../tokens/servers.ts'
 import type { TokenStore } from '../tokens/store.ts'
 import { readCaKey } from '../trust/server-pki.ts'
-import { withClusterAccess, withLongTimeouts } from './cluster.ts'
+import { withClusterAccess, withLongTimeouts, withoutWatch } from './cluster.ts'
 import type { ClusterAccess } from './cluster.ts'
 import type { LocalNode } from './node.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
@@ -47,7 +47,7 @@ export async function withTokens (
     const toError: TokenAccess['toError'] = (operation, { message, cause }) =>
       new LockkeeperError(`cannot ${operation}: ${message}${hint}`, { cause })
     try {
-      await action({ tokens, node, findServers: async () => findServers(flags), toError })
+      await action({ tokens, node, findServers: async () => findServers(flags, cluster), toError })
     } finally {
       tokens.close()
     }
@@ -60,23 +60,29 @@ export async function withTokens (
   // Only tokens that grant the CA key depend on it.
   const caKey = await readCaKey(node?.caKeyFile).catch(ignoreUnreadableKey)
   return withClusterAccess(flags.target, async cluster => {
-    const store = withLongTimeouts(cluster.deps.store)
+    // With a watch, the token store would read every token into its cache, which only a server uses.
+    const store = withoutWatch(withLongTimeouts(cluster.deps.store))
     return runWithStore(createEtcdTokenStore(store, systemClock, WARNINGS_ONLY, caKey), cluster)
   })
 }
 
-async function findServers (flags: TargetedFlags): ReturnType<TokenAccess['findServers']> {
+/** @param connected is undefined if the tokens are stored in Kubernetes */
+async function findServers (
+  flags: TargetedFlags, connected: ClusterAccess | undefined
+): ReturnType<TokenAccess['findServers']> {
   const { node } = flags.target
   const ca = await node?.readServerCa()
   if (node === undefined || ca === undefined) {
     throw new LockkeeperError(`cannot determine the server URL and CA: no server state found in ${flags.dataDir} for ` +
       'this cluster', { hint: 'Start a server, or specify its --data-dir' })
   }
-  // Best effort: tokens stored in Kubernetes can be created without access to etcd, and then list only this server.
-  const { read, etcdCa } = await withClusterAccess(flags.target, async ({ deps, credentials }) => {
+  const readConfig = async ({ deps, credentials }: ClusterAccess) => {
     const [copy] = node.savedSettings
     return { read: await readClusterConfig(deps.store, READ_TIMEOUT_MS, copy), etcdCa: credentials.ca?.toString() }
-  }).catch(() => ({ read: undefined, etcdCa: undefined }))
+  }
+  const reading = connected === undefined ? withClusterAccess(flags.target, readConfig) : readConfig(connected)
+  // Best effort: tokens stored in Kubernetes can be created without access to etcd, and then list only this server.
+  const { read, etcdCa } = await reading.catch(() => ({ read: undefined, etcdCa: undefined }))
   const { settings = {}, replicas = [] } = read?.ok === true ? read.value : {}
   const externalUrl = flags.externalUrl ?? node.overrides['external-url'] ??
     resolveSettings(omitUnsafeUrl(settings, ca, etcdCa), node.standalone)['external-url']

@@ -4,7 +4,7 @@
  */
 // This import must come first, because @peculiar/x509 needs it at load time.
 import 'reflect-metadata'
-import { createHash, createPrivateKey, createPublicKey, KeyObject, webcrypto, X509Certificate } from 'node:crypto'
+import { createPrivateKey, createPublicKey, KeyObject, webcrypto, X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import * as x509 from '@peculiar/x509'
 import { normalizeHost } from '../lib/net.ts'
@@ -15,6 +15,8 @@ import type { Usage } from './authority.ts'
 import { validateKeyPair } from './key-pair.ts'
 import { CURVES } from './key-types.ts'
 import { CLOCK_SKEW_MS, DEFAULT_CERT_TTL_MS, readValidity, renewalTimeMs } from './validity.ts'
+
+export { fingerprint } from './fingerprint.ts'
 
 const DAY_MS = 24 * 3_600_000
 /** Same as k0s and kubeadm. */
@@ -257,12 +259,6 @@ export function validatePeerCertificate (
   // etcd also accepts a client certificate that names no host.
   if (onlyUsage === 'client') return undefined
   return isValidForHost(cert, host) ? undefined : `is not valid for ${host}, the host in this member's peer URL`
-}
-
-/** Returns the SHA-256 hash of a certificate's public key in hexadecimal. It stays the same when a CA is renewed. */
-export function fingerprint (cert: string): string {
-  const key = new X509Certificate(cert).publicKey.export({ type: 'spki', format: 'der' })
-  return createHash('sha256').update(key).digest('hex')
 }
 
 /** Returns the DNS names and IP addresses among a certificate's subject alternative names. */

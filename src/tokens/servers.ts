@@ -3,7 +3,7 @@ import type { ReplicaInfo, StoredSettings } from '../admission/rules/types.ts'
 import { isText } from '../lib/json.ts'
 import { isLoopback, urlHost } from '../lib/net.ts'
 import { chainsTo, permittedBy } from '../pki/authority.ts'
-import { fingerprint } from '../pki/certificates.ts'
+import { fingerprint } from '../pki/fingerprint.ts'
 import { parseBundle } from '../pki/pem.ts'
 import type { JoinToken } from './join-token.ts'
 
