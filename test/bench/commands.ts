@@ -10,6 +10,7 @@ import type { Size } from './commands/fill.ts'
 import { timeMembership } from './commands/membership.ts'
 import { timeRotation } from './commands/rotation.ts'
 import { timeRoutes } from './commands/routes.ts'
+import { timeShortCommands } from './commands/short.ts'
 import { startSubject } from './commands/subject.ts'
 import type { Subject } from './commands/subject.ts'
 import { findTools } from './commands/tools.ts'
@@ -17,6 +18,7 @@ import type { Tools } from './commands/tools.ts'
 
 /** These share one cluster, in this order. After the rotation, its certificates and tokens are no longer valid. */
 const CLUSTER_GROUPS: Record<string, (subject: Subject) => Promise<Comparison[]>> = {
+  short: timeShortCommands,
   everyday: timeEverydayCommands,
   routes: timeRoutes,
   backups: timeBackups,

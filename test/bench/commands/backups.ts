@@ -1,4 +1,5 @@
-/** The commands that copy the whole database. */
+/** The commands that copy the whole database, or read such a copy. */
+import { link, mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { startMember } from '../../support/etcd.ts'
 import type { Teardown } from '../../support/etcd.ts'
@@ -7,10 +8,14 @@ import { RunNode } from '../../support/run-node.ts'
 import { temporaryDirectory } from '../../support/server.ts'
 import { withTeardown } from '../benchmark.ts'
 import { compare } from './compare.ts'
-import type { Comparison } from './compare.ts'
+import type { Comparison, Job } from './compare.ts'
 import { etcdctlBaseline, runCommand } from './subject.ts'
 import type { Subject } from './subject.ts'
 import { execute } from './tools.ts'
+
+/** The most that a node keeps by default, and years of copies on another host. */
+const LIST_LENGTHS = [8, 1_000]
+const READ_REPEATS = 3
 
 export async function timeBackups (subject: Subject): Promise<Comparison[]> {
   return withTeardown(async scope => {
@@ -24,7 +29,7 @@ export async function timeBackups (subject: Subject): Promise<Comparison[]> {
     }
     // Without the fence, the source goes on serving.
     const restoreArgs = ['restore', '--yes', '--no-fence', '--no-systemd', ...copy.flags, archive]
-    return compare(1, [
+    const comparisons = await compare(1, [
       {
         name: 'backup',
         run: async () => subject.lockkeeper('backup', archive),
@@ -40,7 +45,24 @@ export async function timeBackups (subject: Subject): Promise<Comparison[]> {
       },
       { name: 'defrag', run: async () => subject.lockkeeper('defrag'), baselines: [etcdctlBaseline(subject, 'defrag')] }
     ])
+    return [...comparisons, ...await timeReading(subject, archive)]
   })
+}
+
+async function timeReading ({ tools: { emptyNode } }: Subject, archive: string): Promise<Comparison[]> {
+  const jobs: Job[] = [{
+    name: 'backup verify',
+    run: async () => runCommand('backup', 'verify', archive),
+    baselines: [{ name: 'gzip --test', run: async () => execute(['gzip', '--test', archive]) }]
+  }]
+  for (const length of LIST_LENGTHS) {
+    const directory = `${archive}.${length}`
+    await mkdir(directory)
+    for (let index = 0; index < length; index++) await link(archive, join(directory, `${index}.tar.gz`))
+    const run = async (): Promise<string> => runCommand('backup', 'list', directory)
+    jobs.push({ name: `backup list, ${length} files`, run, baselines: [emptyNode] })
+  }
+  return compare(READ_REPEATS, jobs)
 }
 
 /** Restores the compressed `snapshot`, and runs etcd on it until it serves clients. */

@@ -9,8 +9,6 @@ import { filledTokenId } from './fill.ts'
 import { etcdctlBaseline, runCommand } from './subject.ts'
 import type { Subject } from './subject.ts'
 
-/** For the commands that are compared with Node's own start, which is short and varies. */
-const STARTUP_REPEATS = 9
 const REPEATS = 3
 const REVOKED_AT_ONCE = 40
 
@@ -28,11 +26,6 @@ export async function timeEverydayCommands (subject: Subject): Promise<Compariso
   const batch = Array.from({ length: REVOKED_AT_ONCE }, (_, index) => filledTokenId(REPEATS + index))
 
   return [
-    ...await compare(STARTUP_REPEATS, [
-      command('status', emptyNode, status),
-      command('member list', emptyNode, memberList),
-      command('token create', emptyNode, put)
-    ]),
     ...await compare(REPEATS, [
       withoutCluster('--version'),
       withoutCluster('--help'),

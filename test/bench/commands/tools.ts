@@ -15,7 +15,9 @@ import type { Baseline } from './compare.ts'
 export interface Tools {
   readonly etcdctl: string
   readonly etcdutl: string
-  /** Starts the Node version that runs Lockkeeper, with nothing to do. */
+  /** Runs the Node version that runs Lockkeeper. */
+  readonly runNode: (...args: readonly string[]) => Promise<string>
+  /** Starts that Node with nothing to do. */
   readonly emptyNode: Baseline
 }
 
@@ -35,8 +37,9 @@ export async function findTools (scope: Teardown, { executable }: Program): Prom
     : join(fetchNode(process.arch as 'x64' | 'arm64', await temporaryDirectory(scope)), 'bin', 'node')
   const version = (await execute([node, '--version'])).trim()
   // Lockkeeper is started through env too.
-  const run = async (): Promise<string> => execute(['/usr/bin/env', node, '-e', '0'])
-  return { etcdctl, etcdutl, emptyNode: { name: `node -e 0 (${version})`, run } }
+  const runNode = async (...args: readonly string[]): Promise<string> => execute(['/usr/bin/env', node, ...args])
+  const emptyNode = { name: `node -e 0 (${version})`, run: async () => runNode('-e', '0') }
+  return { etcdctl, etcdutl, runNode, emptyNode }
 }
 
 /** Looks where `lockkeeper restore` looks for etcdutl. */
