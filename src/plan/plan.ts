@@ -104,7 +104,8 @@ async function applyPlan (plan: Plan, options: ExecuteOptions, risk?: QuorumRisk
   await runTransaction(steps, { signal, onEvent })
   if (refusal !== undefined) throw refusal
   const outcomes = changed ? versionChanges.map(change => `Replaced ${formatChange(change)}.`) : ['Already up to date.']
-  onEvent({ kind: 'done', changed, message: [...outcomes, await summarize()].join(' ') })
+  const summary = await summarize()
+  onEvent({ kind: 'done', changed, message: [...outcomes, summary].join(' ') })
 }
 
 function formatChange ({ program, from, to }: VersionChange): string {

@@ -162,7 +162,8 @@ class FinishSteps {
     const outcome = `Restored revision ${record.revision}.${isResumed ? ` ${RESUME_NOTE}` : ''}`
     // After a drill, Prometheus still scrapes the original cluster.
     const monitoring = isDrill ? [] : describeViewerOutcome(record.viewerTokens)
-    return [outcome, await this.#started.summarize(), ...monitoring, nextSteps].join(' ')
+    const member = await this.#started.summarize()
+    return [outcome, member, ...monitoring, nextSteps].join(' ')
   }
 
   /** Returns every host that has confirmed so far, because a fenced `lockkeeper run` exits, and responds only once. */

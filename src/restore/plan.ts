@@ -290,7 +290,8 @@ function stopsServingCluster ({ host, isForced, protectedIds }: FinishOptions, c
 /** Describes the member to stage. */
 async function buildSpec (restore: Restore, preflight: Preflight): Promise<RestoreSpec> {
   const { request: { host: { memberDir, etcdFlags }, keptTokenIds, isDrill, isForced }, id, source, local } = restore
-  const { pki, caChange, retiredCas, tools, identity, known, ownSettings, rotationFacts, clearance: { facts } } = preflight
+  const { pki, caChange, retiredCas, tools, identity, known, ownSettings, rotationFacts } = preflight
+  const { facts } = preflight.clearance
   const hasNewCa = caChange === 'replaced'
   // A plain snapshot has no CA, and takes its settings from the cluster that the new CA may be meant to lock out.
   const replacesOwnCa = local !== undefined && !isSameCa(local.ca.cert, pki.etcdCa.cert)

@@ -113,7 +113,8 @@ export async function planMemberInstall (given: MemberRequest, context: PlanCont
   const bootstrap = await planStart(request, host, context)
   const withServers = { ...request, token: bootstrap.token ?? request.token }
   if (bootstrap.create === undefined) await checkNewMemberCanJoin(withServers, existing, etcd.sourcePath, context)
-  return planSteps(withServers, host, bootstrap, context)
+  const plan = await planSteps(withServers, host, bootstrap, context)
+  return { ...plan, versionChanges: await listEtcdChanges(etcd, existing.dataVersion) }
 }
 
 /** Decides whether this host creates the cluster. It comes last, so that no host is elected that fails a check. */
@@ -210,7 +211,6 @@ async function planSteps (
   return {
     inputs: [...listMemberInputs(request, host), ...init?.pkiDir === undefined ? [] : [init.pkiDir]],
     steps,
-    versionChanges: await listEtcdChanges(etcd, existing.dataVersion),
     restartGuard: affectsQuorum ? guardRestart(async () => loadMemberEtcdOptions(host)) : undefined,
     summarize: async () => summarize(host, bootstrap, isWaitingForPeers())
   }

@@ -92,14 +92,15 @@ t.test('only a survivor under the same CAs keeps its viewer tokens, and no revok
   await node.run()
   t.same(await listIds(), [viewer, ...others], 'also if its etcd was stopped')
 
-  const newCa = await node.restore('--force', '--from-local-data', '--new-ca')
-  t.match(newCa, { code: 0, stdout: new RegExp(`Delete the viewer tokens .${viewer}.*${viewer}.*no longer work`, 's') })
-  t.same(await listIds(), [])
-
   const both = [viewer, revoked].sort().join(', ')
   const fromBackup = await node.restore('--force', backup)
   t.match(fromBackup, { code: 0, stdout: `Delete the viewer tokens (${both})` })
   t.match(fromBackup.stdout.trim().split('\n').at(-1), `The viewer tokens (${both}) no longer work`)
+  t.same(await listIds(), [])
+
+  const later = await create('viewer')
+  const newCa = await node.restore('--force', '--from-local-data', '--new-ca')
+  t.match(newCa, { code: 0, stdout: new RegExp(`Delete the viewer tokens .${later}.*${later}. no longer work`, 's') })
   t.same(await listIds(), [])
 })
 

@@ -68,7 +68,8 @@ t.test('an upgrade names both versions, also in a dry run', async t => {
   }
 
   await executePlan(async () => plan, { ...options, dryRun: true })
-  t.match(messages, ['replace Lockkeeper 0.1.0 with 0.2.0', 'replace etcd 3.5 with 3.6.1'])
+  t.same(messages.filter(message => message.startsWith('replace')),
+    ['replace Lockkeeper 0.1.0 with 0.2.0', 'replace etcd 3.5 with 3.6.1'])
   await executePlan(async () => plan, { ...options, dryRun: false })
   t.equal(messages.at(-1), 'Replaced Lockkeeper 0.1.0 with 0.2.0. Replaced etcd 3.5 with 3.6.1. Done.')
 })

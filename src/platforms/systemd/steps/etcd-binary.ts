@@ -109,7 +109,8 @@ export async function listEtcdChanges (
   if (currentPath === undefined || (currentPath === sourcePath && upgrade === undefined)) return []
   const [current, planned] = await Promise.all([readBinaryVersion(currentPath), readBinaryVersion(sourcePath)])
   if (current === undefined || planned === undefined) return []
-  const [from, to] = [formatVersion(current), formatVersion(planned)]
+  const from = formatVersion(current)
+  const to = formatVersion(planned)
   if (from !== to) return [{ program: 'etcd', from, to }]
   return upgrade === undefined || dataVersion === undefined ? [] : [{ program: 'etcd', from: dataVersion, to }]
 }
