@@ -73,7 +73,6 @@ t.test('only a survivor under the same CAs keeps its viewer tokens, and no revok
   const [viewer, revoked] = [await create('viewer'), await create('viewer')]
   await create('admin')
   await create('controller')
-  const backup = await node.backUp()
   await token('revoke', revoked)
   // More than fit into one transaction.
   const others = Array.from({ length: 150 }, (_, index) => `zzz${100 + index}`)
@@ -92,10 +91,13 @@ t.test('only a survivor under the same CAs keeps its viewer tokens, and no revok
   await node.run()
   t.same(await listIds(), [viewer, ...others], 'also if its etcd was stopped')
 
-  const both = [viewer, revoked].sort().join(', ')
+  const revokedSince = await create('viewer')
+  const backup = await node.backUp()
+  await token('revoke', revokedSince)
+  const both = [viewer, revokedSince].sort().join(', ')
   const fromBackup = await node.restore('--force', backup)
-  t.match(fromBackup, { code: 0, stdout: `Delete the viewer tokens (${both})` })
-  t.match(fromBackup.stdout.trim().split('\n').at(-1), `The viewer tokens (${both}) no longer work`)
+  t.match(fromBackup, { code: 0, stdout: `Delete the viewer tokens (${both}, zzz100` })
+  t.match(fromBackup.stdout.trim().split('\n').at(-1), new RegExp(`${both}.* and 142 more. no longer work`))
   t.same(await listIds(), [])
 
   const later = await create('viewer')
