@@ -1,8 +1,11 @@
 /** How an operator carries out what a refusal or `doctor` says. The first entry that fits is followed. */
 import { formatEtcdctl, listMembers } from '../audit/etcdctl.ts'
+import { SHARED_DIR } from './host.ts'
 import type { Advice, Advised } from './operator.ts'
 import { finishRotation, restartMembers, ROTATION_FILE } from './procedures.ts'
 import type { Site } from './site.ts'
+
+const OTHER_CA_KEY = `${SHARED_DIR}/other-ca.key`
 
 const runAsPrinted: Advice['follow'] = async ({ operator, host, argument }) => operator.run(host, argument)
 
@@ -15,6 +18,11 @@ async function listLostMembers (site: Site): Promise<string[]> {
   const { members = [] } = await listMembers(site.node) ?? {}
   const lost = members.filter(member => !site.members.some(({ address }) => address === member.address))
   return lost.filter(({ isLearner }) => !isLearner).map(({ id }) => id)
+}
+
+async function copyCaKey ({ operator: { site }, argument }: Advised): Promise<void> {
+  const owner = site.hosts.find(({ address }) => address === argument)!
+  await owner.mustRun(`cp ${owner.memberDir}/pki/ca.key ${OTHER_CA_KEY}`)
 }
 
 async function upgrade ({ operator, argument }: Advised): Promise<void> {
@@ -30,6 +38,11 @@ export const ADVICE: readonly Advice[] = [
   { pattern: /--replace-cluster[ =]([0-9a-f]{8,})/, add: ({ argument }) => `--force --replace-cluster=${argument}` },
   { pattern: /(?:add|use) --force/i, add: () => '--force' },
   { pattern: /--yes/, add: () => '--yes' },
+  {
+    pattern: /Copy pki\/ca.key from the member's directory on ([\d.]*\d)/,
+    follow: copyCaKey,
+    add: () => `--ca-key=${OTHER_CA_KEY}`
+  },
   { pattern: /Pass its token with --token-file/, add: () => `--token-file=${ROTATION_FILE}` },
   {
     pattern: /`etcdctl (member remove \w+)`/,

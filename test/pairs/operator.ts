@@ -69,7 +69,7 @@ export class Operator {
       const changed = [...after].filter(([name, value]) => (before.get(name) ?? value) !== value).map(([name]) => name)
       if (changed.length > 0) throw new Error(`\`${command}\` failed, and changed ${changed.join(', ')}: ${output}`)
       const followed = await this.#follow(host, output, options)
-      if (followed === undefined) throw new Error(`\`${command}\` has no advice that works on ${host.name}: ${output}`)
+      if (followed === undefined) throw new FatalError(`\`${command}\` has no usable advice on ${host.name}: ${output}`)
       if (followed.replacesCommand) return output
       options.push(followed.options)
     }

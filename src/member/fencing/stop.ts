@@ -104,8 +104,8 @@ class Search {
       this.#stoppedUrls.add(peerUrl)
       this.#addList(members)
     }
-    const isRejected = results.some(result => result?.outcome === 'bad-signature')
-    if (isRejected && !this.hasReceipt) throw otherCaError(this.#request.clusterId)
+    const rejectingUrls = servers.filter((_url, index) => results[index]?.outcome === 'bad-signature')
+    if (rejectingUrls.length > 0 && !this.hasReceipt) throw otherCaError(this.#request.clusterId, rejectingUrls)
   }
 
   async #observe (
@@ -144,12 +144,11 @@ export function toPeerUrls (hosts: readonly string[]): string[] {
   return hosts.map(host => formatUrl('https', host, PEER_PORT))
 }
 
-/** Returns the error for a cluster that does not accept this one's key. */
-function otherCaError (clusterId: string): UsageError {
+/** Names the servers that reject the key. In a rotation, the other hosts and the backups may lack theirs. */
+function otherCaError (clusterId: string, rejectingUrls: readonly string[]): UsageError {
   return new UsageError(`cannot fence ${clusterId}: its CA has another key`, {
     code: 'CaKeysMissing',
-    hint: 'Pass that with --ca-key. It is pki/ca.key in a backup of that cluster, or on a host that still has one of ' +
-      'its members'
+    hint: `Copy pki/ca.key from the member's directory on ${formatHosts(rejectingUrls)}, and pass it with --ca-key`
   })
 }
 

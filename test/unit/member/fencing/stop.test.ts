@@ -106,7 +106,7 @@ t.test('an unsigned confirmation is no evidence', async t => {
 
 t.test('asks for the key of a cluster with another CA', async t => {
   const hosts = createCluster('b', ['b1'], { caKey: otherCa.key })
-  await t.rejects(fence(t, hosts, ['b1'], true), { code: 'CaKeysMissing' })
+  await t.rejects(fence(t, hosts, ['b1'], true), { code: 'CaKeysMissing', message: /directory on b1\b/ })
 })
 
 /** Creates a member of cluster `a` that a notice has fenced in favor of cluster `b` on m9. */
