@@ -123,6 +123,10 @@ export interface ClusterMember {
   readonly version: string | null
   /** In bytes. */
   readonly dbSize: number | null
+  /** The part of `dbSize` that a defragmentation would keep. */
+  readonly dbSizeInUse: number | null
+  /** The quota for `dbSize`. It is also null if the quota is disabled. */
+  readonly dbSizeQuota: number | null
   /** The number of log entries by which the member trails the leader. */
   readonly raftLag: number | null
   /** When its peer certificate expires, in RFC 3339 format. */

@@ -266,6 +266,8 @@ export const MemberSummary = Type.Object({
   leader: Type.Boolean(),
   version: nullable(Text),
   dbSize: nullable(Type.Integer({ description: 'The database size in bytes' })),
+  dbSizeInUse: nullable(Type.Integer({ description: 'The part of `dbSize` that a defragmentation would keep' })),
+  dbSizeQuota: nullable(Type.Integer({ description: 'The quota for `dbSize`. Null if it is unknown or disabled' })),
   raftLag: nullable(Type.Integer({ description: 'The number of log entries by which the member trails the leader' })),
   certificateExpiresAt: nullable(Type.String({ description: 'When the peer certificate expires, in RFC 3339 format' }))
 }, { title: 'Member', description: 'A member and its health' })

@@ -217,9 +217,7 @@ async function gatherMemberFacts (
     unresolvedHost: await findUnresolvedHost(member),
     isDowngrading: verifiedPayload(downgrade)?.text === 'true',
     clockSkewMs: estimateClockSkewMs(peerResponse, sentAtMs, receivedAtMs),
-    dbSizeBytes: member.status?.dbSizeBytes,
-    hasRoleMismatch: !member.isLearner && metrics?.isLearner === true,
-    quotaBytes: member.status?.quotaBytes ?? metrics?.quotaBytes
+    hasRoleMismatch: !member.isLearner && metrics?.isLearner === true
   }
 }
 

@@ -5,7 +5,6 @@ import type { ClusterView } from '../admission/rules/types.ts'
 import { isTrue } from '../etcd/flags.ts'
 import { parseVersion, requiresAllVoters, supportsLearners } from '../etcd/version.ts'
 import { hexId } from '../lib/etcd.ts'
-import { formatSize } from '../lib/size.ts'
 import { collectFindings } from '../status/cluster-findings.ts'
 import type { FindingOptions } from '../status/cluster-findings.ts'
 import type { Severity } from '../status/finding-table.ts'
@@ -17,9 +16,6 @@ export interface MemberFacts {
   readonly name: string
   /** The member's clock minus this host's clock. */
   readonly clockSkewMs?: number | undefined
-  readonly dbSizeBytes?: number | undefined
-  /** `--quota-backend-bytes` */
-  readonly quotaBytes?: number | undefined
   /**
    * True if the member is listed as a voter, but `etcd_server_is_learner` shows that Raft treats it as a learner.
    * Undetectable after a snapshot, when that metric is always 0 (etcd 3.4.23, 3.5.16).
@@ -48,8 +44,6 @@ const KNOWN_BUGS: ReadonlyArray<readonly [since: string, fixedIn: string, Severi
 ]
 /** Clock skew affects certificate and token validity. It does not affect etcd heartbeats. */
 const MAX_CLOCK_SKEW_MS = 2_000
-/** The fraction of the quota at which a database is reported as almost full. */
-const QUOTA_USAGE_THRESHOLD = 0.8
 const MAX_RECOMMENDED_VOTERS = 7
 
 /** Returns the findings from {@link collectFindings}, plus those on cluster size, member names and etcd versions. */
@@ -112,9 +106,9 @@ export function diagnoseVersion (text: string, voterCount: number): Finding[] {
   return findings
 }
 
-/** Reports role mismatches, clock skew and databases that are close to their quota. */
+/** Reports role mismatches and clock skew. */
 export function diagnoseMembers (members: readonly MemberFacts[]): Finding[] {
-  return members.flatMap(({ name, clockSkewMs = 0, dbSizeBytes = 0, quotaBytes, hasRoleMismatch = false }) => {
+  return members.flatMap(({ name, clockSkewMs = 0, hasRoleMismatch = false }) => {
     const findings: Finding[] = []
     if (hasRoleMismatch) {
       // Such a member can still be removed, but not promoted (seen on 3.5.30).
@@ -127,10 +121,6 @@ export function diagnoseMembers (members: readonly MemberFacts[]): Finding[] {
       const direction = clockSkewMs > 0 ? 'ahead of' : 'behind'
       findings.push(createFinding('ClockSkew',
         `The clock on ${name} is ${(skewMs / 1_000).toFixed(0)} s ${direction} this host's clock.`))
-    }
-    if (quotaBytes !== undefined && dbSizeBytes >= quotaBytes * QUOTA_USAGE_THRESHOLD) {
-      findings.push(createFinding('QuotaAlmostFull',
-        `The database of ${name} uses ${formatSize(dbSizeBytes)} of its quota of ${formatSize(quotaBytes)}.`))
     }
     return findings
   })

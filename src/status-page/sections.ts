@@ -88,7 +88,7 @@ function renderMembers (view: ClusterView, { members }: MembershipStatus): strin
     const percent = catchUpPercent(view, member)
     const details = [
       member.version === null ? '' : `etcd ${member.version}`,
-      member.dbSize === null ? '' : formatSize(member.dbSize),
+      formatDatabaseSize(member),
       member.raftLag === null || member.raftLag < 100 ? '' : `${member.raftLag} entries behind`
     ]
     const { certificateExpiresAt: expiresAt } = member
@@ -105,6 +105,11 @@ function renderMembers (view: ClusterView, { members }: MembershipStatus): strin
   </div>
 </li>`
   })}</ul>`
+}
+
+function formatDatabaseSize ({ dbSize, dbSizeQuota }: MemberSummary): string {
+  if (dbSize === null) return ''
+  return dbSizeQuota === null ? formatSize(dbSize) : `${formatSize(dbSize)} of ${formatSize(dbSizeQuota)}`
 }
 
 /** Renders a ring that is full for a voter, shows progress for a learner, and is crossed out if it is down. */

@@ -7,6 +7,7 @@ import { formatExpiry } from '../lib/duration.ts'
 import { REASONS } from '../lib/reasons.ts'
 import { isRenewalOverdue } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
+import { diagnoseDatabases } from './database.ts'
 import { createFinding } from './findings.ts'
 import type { Finding } from './findings.ts'
 import { diagnoseJoins } from './join-findings.ts'
@@ -39,6 +40,7 @@ export function collectFindings (
   const findings = view.alarms.map(alarm =>
     createFinding('AlarmActive', `etcd has an active ${alarm} alarm.`, ALARM_REMEDIATIONS[alarm]))
   findings.push(
+    ...diagnoseDatabases(view),
     ...diagnoseEtcdVersion(view),
     ...diagnoseUnsafePeerUrl(view),
     ...diagnoseVoters(view, policy, nowMs, adviseOnAbsence),

@@ -82,9 +82,7 @@ export const FINDINGS = {
   AlarmActive: { severity: 'error', meaning: 'etcd has a NOSPACE or CORRUPT alarm.' },
   QuotaAlmostFull: {
     severity: 'error',
-    meaning: 'A database uses 80% of its quota.',
-    remediation: 'Run `lockkeeper defrag`, with `--compact` to discard history, or raise etcd\'s ' +
-      '`--quota-backend-bytes`. The cluster rejects writes once the quota is reached.'
+    meaning: 'A database uses [80% of its quota](runbooks.md#the-database-is-full-nospace).'
   },
   SplitBrain: {
     severity: 'error',

@@ -7,12 +7,11 @@ import type { ViewSource } from '../admission/responses.ts'
 import { countWaiting } from '../admission/rules/queue-order.ts'
 import { displayName, lacksQuorum } from '../admission/rules/quorum.ts'
 import { ALARMS, HEALTH_STATES } from '../admission/rules/types.ts'
-import type { ClusterView } from '../admission/rules/types.ts'
+import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { ETCD_CALL_CHANNEL } from '../etcd/client/endpoint.ts'
 import type { EtcdCall } from '../etcd/client/endpoint.ts'
 import { parseTimestamp } from '../lib/timestamp.ts'
 import { lifetimeMs, readValidity } from '../pki/validity.ts'
-import type { Validity } from '../pki/validity.ts'
 import { reportMembers } from './report.ts'
 
 /** Covers the maximum hold time of a request. */
@@ -25,6 +24,41 @@ const ETCD_CALL_BUCKETS_SECONDS = [0.001, 0.005, 0.02, 0.1, 0.5, 2, 7]
 const ROLES = ['voter', 'learner'] as const
 
 type GaugeFiller = (metric: Gauge, view: ClusterView) => void
+
+interface MemberGauge {
+  readonly name: string
+  readonly help: string
+  /** A member has no sample if its value is unknown or unlimited. */
+  readonly read: (member: ObservedMember) => number | undefined
+}
+
+const MEMBER_GAUGES: readonly MemberGauge[] = [
+  {
+    name: 'lockkeeper_member_db_size_bytes',
+    help: 'Size of each member\'s database, which counts toward its quota',
+    read: ({ status }) => status?.dbSizeBytes
+  },
+  {
+    name: 'lockkeeper_member_db_size_in_use_bytes',
+    help: 'The part of that size that a defragmentation would keep',
+    read: ({ status }) => status?.dbSizeInUseBytes
+  },
+  {
+    name: 'lockkeeper_member_db_quota_bytes',
+    help: 'Quota of each member that has one',
+    read: ({ status }) => status?.quotaBytes
+  },
+  {
+    name: 'lockkeeper_member_certificate_expiry_timestamp_seconds',
+    help: 'Expiry time of the peer certificate of each reachable member',
+    read: ({ certificate }) => certificate && certificate.notAfterMs / 1_000
+  },
+  {
+    name: 'lockkeeper_member_certificate_lifetime_seconds',
+    help: 'Total lifetime of the peer certificate of each reachable member',
+    read: ({ certificate }) => certificate && lifetimeMs(certificate) / 1_000
+  }
+]
 
 export interface MetricsRecorder {
   /** Records a finished join request. `outcome` is `admitted`, `disconnected` or a reason code. */
@@ -192,19 +226,14 @@ export function registerClusterMetrics (registry: Registry, views: Pick<ViewSour
   register('lockkeeper_etcd_alarm', '1 if the etcd alarm is active, otherwise 0', ['alarm'], (metric, view) => {
     for (const alarm of ALARMS) metric.set({ alarm }, view.alarms.includes(alarm) ? 1 : 0)
   })
-  register('lockkeeper_member_certificate_expiry_timestamp_seconds',
-    'Expiry time of the peer certificate of each reachable member',
-    ['member'], fillFromCertificates(({ notAfterMs }) => notAfterMs))
-  register('lockkeeper_member_certificate_lifetime_seconds',
-    'Total lifetime of the peer certificate of each reachable member',
-    ['member'], fillFromCertificates(lifetimeMs))
+  for (const { name, help, read } of MEMBER_GAUGES) register(name, help, ['member'], fillFromMembers(read))
 }
 
-function fillFromCertificates (readMs: (validity: Validity) => number): GaugeFiller {
+function fillFromMembers (read: MemberGauge['read']): GaugeFiller {
   return (metric, view) => {
     for (const member of view.members) {
-      if (member.certificate === undefined) continue
-      metric.set({ member: displayName(view, member) }, readMs(member.certificate) / 1_000)
+      const value = read(member)
+      if (value !== undefined && value !== Infinity) metric.set({ member: displayName(view, member) }, value)
     }
   }
 }

@@ -46,6 +46,8 @@ export function reportMember (view: ClusterView, member: ObservedMember): Member
     leader: member.id === view.leader,
     version: member.version ?? null,
     dbSize: status?.dbSizeBytes ?? null,
+    dbSizeInUse: status?.dbSizeInUseBytes ?? null,
+    dbSizeQuota: status?.quotaBytes === Infinity ? null : status?.quotaBytes ?? null,
     raftLag: status === undefined || leader === undefined
       ? null
       : Math.max(0, Number(leader.raftIndex - status.raftAppliedIndex)),

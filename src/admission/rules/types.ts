@@ -5,7 +5,9 @@ import type { ReasonCode, RetryableReason } from '../../lib/reasons.ts'
 /** A member's Status response. Its `member_id` was verified, because a client URL may point to another member. */
 export interface MemberStatus {
   readonly dbSizeBytes: number
-  /** Infinity if the member has no quota. Undefined before etcd 3.6. */
+  /** The size without free pages, which is about what a defragmentation leaves. */
+  readonly dbSizeInUseBytes?: number | undefined
+  /** Infinity if the member has no quota. Before etcd 3.6, it is known only if the member's metrics can be read. */
   readonly quotaBytes?: number | undefined
   /** Undefined if the member has no leader. */
   readonly leader: MemberId | undefined

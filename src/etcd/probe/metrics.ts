@@ -14,6 +14,7 @@ export interface EtcdMetrics {
   readonly isLeader: boolean | undefined
   readonly isLearner: boolean | undefined
   readonly dbSizeBytes: number | undefined
+  readonly dbSizeInUseBytes: number | undefined
   /** Infinity if the member has no quota. */
   readonly quotaBytes: number | undefined
   readonly committedIndex: number | undefined
@@ -69,6 +70,7 @@ export function parseMetrics (text: string): EtcdMetrics {
     isLeader: boolean('etcd_server_is_leader'),
     isLearner: boolean('etcd_server_is_learner'),
     dbSizeBytes: integer('etcd_mvcc_db_total_size_in_bytes'),
+    dbSizeInUseBytes: integer('etcd_mvcc_db_total_size_in_use_in_bytes'),
     quotaBytes: toQuotaBytes(integer('etcd_server_quota_backend_bytes')),
     committedIndex: integer('etcd_server_proposals_committed_total'),
     appliedIndex: integer('etcd_server_proposals_applied_total'),

@@ -32,6 +32,8 @@ interface MemberResponses extends ClientPortResponse, PeerPortTiming,
   readonly member: Member
   readonly peerPorts: readonly PeerResponses[]
   readonly lease: EtcdHttpResult
+  /** From the member's metrics. Status has the quota only since etcd 3.6. */
+  readonly quotaBytes: number | undefined
 }
 
 /** What one peer URL returned. */
@@ -89,10 +91,17 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     const isClosed = rejectsThisHost && await isClientPortClosed(clients, member, clientPort.response, timeoutMs)
     const clientResponse = await (hasPeerEvidence && !mustWait ? clientPort.prompt() : clientPort.response)
     // The counters matter most for a member that is too slow to return its Status.
-    const { counters } = await clients.cachedMetrics(member, 0) ?? {}
+    const { counters, quotaBytes } = await clients.cachedMetrics(member, 0) ?? {}
     const resolvesToLoopback = timing.hasDialFailed === true && await hasLoopbackName(primaryPeerUrl(member))
     const responses = {
-      member, peerPorts, counters, isClientPortClosed: isClosed, resolvesToLoopback, ...timing, ...clientResponse
+      member,
+      peerPorts,
+      counters,
+      quotaBytes,
+      isClientPortClosed: isClosed,
+      resolvesToLoopback,
+      ...timing,
+      ...clientResponse
     }
     if (clientResponse.status === undefined) return { ...responses, lease: hasPeerEvidence ? await lease : undefined }
     const isPortMissing = timing.hasDialFailed === true && !peerPorts.some(port => port.mayListenOnLoopback)
@@ -239,7 +248,7 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
     peerFailure,
     responseMs,
     roundTripMs: peerPorts[0]?.roundTripMs,
-    status: status && toStatus(status),
+    status: status && toStatus(status, responses.quotaBytes),
     isClientPortClosed: responses.isClientPortClosed,
     isUnreachableLocally: responses.isUnreachableLocally,
     resolvesToLoopback: responses.resolvesToLoopback,
@@ -284,12 +293,14 @@ function parseVersionResponse (response: EtcdHttpResult, canVerify: boolean): Pe
   }
 }
 
-function toStatus (reply: StatusReply): MemberStatus {
+function toStatus (reply: StatusReply, metricsQuotaBytes: number | undefined): MemberStatus {
   // The applied index came with learners. Without it, every member would appear to be stalled.
   const hasAppliedIndex = supportsLearners(reply.version) !== false
   return {
     dbSizeBytes: Number(reply.dbSize),
-    quotaBytes: toQuotaBytes(reply.dbSizeQuota),
+    // An etcd without this field appears to report 0.
+    dbSizeInUseBytes: Number(reply.dbSizeInUse) || undefined,
+    quotaBytes: toQuotaBytes(reply.dbSizeQuota) ?? metricsQuotaBytes,
     leader: reply.leader === '0' ? undefined : memberId(reply.leader),
     raftIndex: BigInt(reply.raftIndex),
     raftAppliedIndex: BigInt(hasAppliedIndex ? reply.raftAppliedIndex : reply.raftIndex),

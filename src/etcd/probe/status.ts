@@ -13,8 +13,7 @@ export interface StatusReply extends StatusQuota, Pick<
   IStatusResponse, 'version' | 'dbSize' | 'leader' | 'raftIndex' | 'raftAppliedIndex' | 'errors'
 > {
   readonly header: { readonly member_id: string, readonly cluster_id?: string, readonly revision?: string }
-  /** Absent if the reply was built from metrics. */
-  readonly dbSizeInUse?: string
+  readonly dbSizeInUse?: string | undefined
   /** Replaces the revision in the header if the reply was built from metrics. */
   readonly metricsRevision?: number | undefined
 }
@@ -46,6 +45,7 @@ function statusFromMetrics (metrics: EtcdMetrics, { leader, errors }: StatusRepl
     header: { member_id: memberId },
     version: metrics.version ?? '',
     dbSize: String(metrics.dbSizeBytes ?? 0),
+    dbSizeInUse: metrics.dbSizeInUseBytes?.toString(),
     leader: metrics.hasLeader === true ? leader : '0',
     raftIndex: String(committedIndex),
     raftAppliedIndex: String(appliedIndex),

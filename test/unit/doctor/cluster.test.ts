@@ -81,14 +81,6 @@ t.test('reports each problem with the expected severity', async t => {
       ['error'],
       /m1 is 9 s behind/
     ],
-    'database close to its quota': [
-      diagnoseMembers([
-        { name: 'm1', dbSizeBytes: 1.9e9, quotaBytes: 2e9 },
-        { name: 'm2', dbSizeBytes: 1e9, quotaBytes: 2e9 }
-      ]),
-      ['error'],
-      /1\.9 GB.* 2(\.0)? GB/
-    ],
     'learner listed as a voter after `member update`': [
       diagnoseMembers([{ name: 'm1', hasRoleMismatch: true }, { name: 'm2', hasRoleMismatch: false }]),
       ['error'],

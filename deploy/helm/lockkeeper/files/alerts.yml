@@ -82,6 +82,21 @@ groups:
           description: Check the joiner's log. Usually the other members cannot reach its peer port, or its certificate is not signed by the etcd CA.
           runbook: docs/runbooks.md#joins-are-blocked
 
+      - alert: LockkeeperDatabaseAlmostFull
+        # The value is the fraction of the quota that is in use, which is about what a defragmentation leaves.
+        expr: >-
+          max by (job, member) (lockkeeper_member_db_size_in_use_bytes / lockkeeper_member_db_quota_bytes)
+          and max by (job, member) (lockkeeper_member_db_size_bytes / lockkeeper_member_db_quota_bytes) >= 0.8
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: The database of member {{ $labels.member }} has reached 80% of its quota
+          description: >-
+            etcd rejects writes at the quota.
+            {{ if lt $value 0.8 }}Run `lockkeeper defrag`, which would shrink the database to about {{ $value | humanizePercentage }} of it.
+            {{- else }}Defragmenting alone would not help, because {{ $value | humanizePercentage }} of it is in use. Delete unneeded keys and run `lockkeeper defrag --compact`, or raise the quota.{{ end }}
+          runbook: docs/runbooks.md#the-database-is-full-nospace
+
       - alert: LockkeeperEtcdAlarm
         expr: max by (job, alarm) (lockkeeper_etcd_alarm) == 1
         labels: { severity: critical }

@@ -13,6 +13,7 @@ t.test('extracts member state from the Prometheus text format', async t => {
     'etcd_server_slow_apply_total 0',
     'etcd_debugging_mvcc_current_revision 42',
     'etcd_mvcc_db_total_size_in_bytes 20480',
+    'etcd_mvcc_db_total_size_in_use_in_bytes 16384',
     'etcd_network_active_peers{Local="ffffffffffffffff",Remote="a"} 1',
     'etcd_network_active_peers{Local="ffffffffffffffff",Remote="b"} 0',
     // A new member counts a peer twice if it has also sent to it before it applied its addition.
@@ -35,6 +36,7 @@ t.test('extracts member state from the Prometheus text format', async t => {
     isLeader: true,
     isLearner: false,
     dbSizeBytes: 20_480,
+    dbSizeInUseBytes: 16_384,
     quotaBytes: 2 ** 31,
     committedIndex: 1_234_567,
     appliedIndex: 1_234_566,
