@@ -37,6 +37,14 @@ const MAX_TXN_OPS = 999_999_999
 /** Thirty days. A larger number without a unit was probably meant as a number of revisions. */
 const MAX_UNITLESS_RETENTION_HOURS = 720
 
+/** A member has no privileges to bind a lower port. */
+const MIN_PORT = 1_024
+const MAX_PORT = 65_535
+/** The default ports of etcd's clients, its peers and the join API. */
+const RESERVED_PORTS: readonly number[] = [2_379, 2_380, 9_443]
+
+export const METRICS_PORT_OFF = 'off'
+
 /** The etcd flags with which a member rejects some of the certificates that its CA has issued. */
 export const CERTIFICATE_RESTRICTIONS: readonly string[] = [
   'client-crl-file', 'client-cert-allowed-hostname', 'peer-crl-file', 'peer-cert-allowed-cn',
@@ -81,11 +89,19 @@ const backupInterval: OptionParser<number> = text => /^0[smh]?$/.test(text)
 const deadMemberTimeout: OptionParser<number> = text =>
   /^(off|0)$/.test(text) ? 0 : duration(10_000, 720 * HOUR_MS)(text)
 
+const metricsPort: OptionParser<string> = text => {
+  if (text === METRICS_PORT_OFF) return text
+  const port = Number(text)
+  if (/^[1-9]\d*$/.test(text) && port >= MIN_PORT && port <= MAX_PORT && !RESERVED_PORTS.includes(port)) return text
+  return rejectValue(`Expected ${METRICS_PORT_OFF}, or a port between ${MIN_PORT} and ${MAX_PORT} such as 2381, but ` +
+    `none of ${RESERVED_PORTS.join(', ')}.`)
+}
+
 function durationSetting (defaultMs: number, parse = duration(1_000, 24 * HOUR_MS)): Definition<number> {
   return { parse, fallback: formatDuration(defaultMs) }
 }
 
-/** The settings that take effect when etcd restarts. The fallbacks are etcd's defaults. */
+/** The etcd flags that must match on all members. The fallbacks are etcd's defaults. */
 const ETCD_SETTINGS = {
   'quota-backend-bytes': { parse: quota, fallback: String(2 * 1024 ** 3) },
   'auto-compaction-mode': { parse: oneOf('periodic', 'revision'), fallback: 'periodic' },
@@ -114,6 +130,7 @@ const LOCKKEEPER_SETTINGS = {
 /** The settings that the members apply. They are not options of `serve`, which could not override them. */
 const MEMBER_SETTINGS = {
   'etcd-san': { parse: listOf(serverName), fallback: undefined },
+  'etcd-metrics-port': { parse: metricsPort, fallback: METRICS_PORT_OFF },
   'required-access-flags': { parse: restrictions, fallback: undefined },
   'backup-interval': { parse: backupInterval, fallback: '0' },
   'backup-keep': { parse: integer(1, 1_000), fallback: '4' }
@@ -129,7 +146,10 @@ export type SettingName = EtcdSettingName | LockkeeperSettingName | keyof typeof
 export type Settings = Readonly<Partial<Record<SettingName, string>>>
 
 export const QUOTA_FLAG = 'quota-backend-bytes' satisfies EtcdSettingName
+export const METRICS_PORT_SETTING = 'etcd-metrics-port' satisfies SettingName
 export const ETCD_SETTING_NAMES = Object.keys(ETCD_SETTINGS) as readonly EtcdSettingName[]
+/** The settings that take effect when etcd restarts. */
+export const RESTART_SETTING_NAMES: readonly SettingName[] = [...ETCD_SETTING_NAMES, METRICS_PORT_SETTING]
 export const SETTING_NAMES = Object.keys(DEFINITIONS) as readonly SettingName[]
 
 const STANDALONE_DEFAULTS: Settings = {
@@ -287,6 +307,12 @@ export function certTtlMs (settings: Settings): number {
 /** Returns the extra names and addresses for the certificates of the members' client ports. */
 export function listEtcdSans (settings: Settings): readonly string[] {
   return settings['etcd-san'] === undefined ? [] : readValue(settings, 'etcd-san')
+}
+
+/** Returns the port on which each member's etcd serves its metrics, or undefined if it has none. */
+export function etcdMetricsPort (settings: Settings): number | undefined {
+  const value = readValue(settings, METRICS_PORT_SETTING)
+  return value === METRICS_PORT_OFF ? undefined : Number(value)
 }
 
 /** Returns the {@link CERTIFICATE_RESTRICTIONS} that a new member needs, or undefined if no operator has said. */

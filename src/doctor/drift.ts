@@ -3,9 +3,10 @@ import { displayName } from '../admission/rules/quorum.ts'
 import type { ClusterView, SettingsDecision } from '../admission/rules/types.ts'
 import { readFlagReports } from '../admission/state/stored-settings.ts'
 import {
-  ETCD_SETTING_NAMES, fallbackValue, pickEtcdSettings, resolveSettings, SETTING_NAMES
+  fallbackValue, filterSettings, isEtcdSettingName, METRICS_PORT_SETTING, pickEtcdSettings, resolveSettings,
+  RESTART_SETTING_NAMES, SETTING_NAMES
 } from '../config/settings.ts'
-import type { EtcdSettingName, Settings } from '../config/settings.ts'
+import type { SettingName, Settings } from '../config/settings.ts'
 import { readLocalSettings } from '../etcd/local/processes.ts'
 import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { fetchSettings } from '../etcd/probe/member-settings.ts'
@@ -23,7 +24,7 @@ export interface MemberFlags {
 }
 
 export interface Drift {
-  readonly setting: EtcdSettingName
+  readonly setting: SettingName
   /** Undefined if the cluster has no such setting, in which case the members differ from each other. */
   readonly expected: string | undefined
   /** The members that deviate from `expected`, or all members with a known value if nothing is expected. */
@@ -48,7 +49,8 @@ export async function readDrift ({ deps, credentials, node }: DoctorContext, vie
       // A member that is down takes the current settings when it starts.
       const reported = reports.ok && member.alive ? reports.value.get(hexId(member.id)) : undefined
       const flags = pickEtcdSettings({ ...reported, ...local.get(member.id)?.settings, ...exposed?.flags })
-      return { name: displayName(view, member), flags }
+      const metricsPort = filterSettings({ [METRICS_PORT_SETTING]: reported?.[METRICS_PORT_SETTING] })
+      return { name: displayName(view, member), flags: { ...flags, ...metricsPort } }
     }))
     return findDrift(resolveSettings(view.settings, isStandalone), isStandalone, members)
   } finally {
@@ -61,8 +63,9 @@ export async function readDrift ({ deps, credentials, node }: DoctorContext, vie
  * @param isStandalone if set, an absent setting means that etcd's default is expected
  */
 export function findDrift (settings: Settings, isStandalone: boolean, members: readonly MemberFlags[]): Drift[] {
-  return ETCD_SETTING_NAMES.flatMap(setting => {
-    const expected = settings[setting] ?? (isStandalone ? fallbackValue(setting) : undefined)
+  return RESTART_SETTING_NAMES.flatMap(setting => {
+    const hasDefault = isStandalone || !isEtcdSettingName(setting)
+    const expected = settings[setting] ?? (hasDefault ? fallbackValue(setting) : undefined)
     const known = members.flatMap(({ name, flags: { [setting]: value } }) => value === undefined ? [] : { name, value })
     const deviating = known.filter(({ value }) => value !== expected)
     const hasDrift = expected === undefined ? new Set(known.map(({ value }) => value)).size > 1 : deviating.length > 0
@@ -80,10 +83,12 @@ export function formatDriftingMembers ({ members }: Drift): string {
  * @param remedies undefined if this host has no member
  */
 export function diagnoseDrift (drift: readonly Drift[], remedies?: Remedies): Finding[] {
-  const restart = `${restartHint(remedies)} ` +
-    'If the difference remains, or another tool runs the member, correct the flag in its configuration.'
   return drift.map(entry => {
     const { setting, expected } = entry
+    const lastResort = setting === METRICS_PORT_SETTING
+      ? 'If the difference remains, check whether another program has that port on the member\'s host.'
+      : 'If the difference remains, or another tool runs the member, correct the flag in its configuration.'
+    const restart = `${restartHint(remedies)} ${lastResort}`
     const members = formatDriftingMembers(entry)
     return expected === undefined
       ? createFinding('SettingDrift', `The members run with different values of --${setting}: ${members}.`,

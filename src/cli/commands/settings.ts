@@ -5,7 +5,7 @@ import { updateSettings } from '../../admission/state/stored-settings.ts'
 import { clusterOptions } from '../../config/options.ts'
 import {
   fallbackValue, filterSettings, isEtcdSettingName, isSettingName, parseSettings, requireSettingName, resolveSettings,
-  SETTING_NAMES
+  RESTART_SETTING_NAMES, SETTING_NAMES
 } from '../../config/settings.ts'
 import type { SettingName, Settings } from '../../config/settings.ts'
 import { diagnoseLostSettings, formatDriftingMembers, readDrift, restartHint } from '../../doctor/drift.ts'
@@ -65,6 +65,7 @@ Examples:
   lockkeeper settings set quota-backend-bytes=8589934592
   lockkeeper settings set heartbeat-interval=250 election-timeout=2500
   lockkeeper settings set etcd-san=etcd.example.com,10.0.0.100
+  lockkeeper settings set etcd-metrics-port=2381
 `)
     .action(async (assignments: readonly string[], flags: TargetedFlags) => {
       const values = Object.fromEntries(assignments.map(parseAssignment))
@@ -120,7 +121,8 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
   const { before, after } = result.value
   const changed = SETTING_NAMES.filter(name => before[name] !== after[name])
   const lines = changed.map(name => `${name}: ${before[name] ?? 'default'} -> ${after[name] ?? 'default'}`)
-  if (changed.some(isEtcdSettingName)) lines.push(node?.standalone === true ? describeRestart(node) : ATTACHED_HINT)
+  const needsRestart = changed.some(name => RESTART_SETTING_NAMES.includes(name))
+  if (needsRestart) lines.push(node?.standalone === true ? describeRestart(node) : ATTACHED_HINT)
   if (changed.includes('etcd-san')) lines.push(SAN_HINT)
   process.stdout.write(`${formatOutput(lines, false, text => text.join('\n') || 'No changes are needed.')}\n`)
 

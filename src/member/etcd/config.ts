@@ -24,6 +24,8 @@ export interface ExtraFlags {
 export interface MemberConfig extends MemberSettings {
   /** The client URLs that serve HTTP, including /metrics. */
   readonly listenClientHttpUrls: readonly string[]
+  /** The URLs that the cluster's metrics port adds. `extraFlags` may have others instead. */
+  readonly listenMetricsUrls?: readonly string[] | undefined
   readonly peerAutoTls: boolean
   /** One `name=peerUrl` entry per member. Undefined if a WAL exists, since etcd then ignores the flag. */
   readonly initialCluster: readonly string[] | undefined
@@ -262,6 +264,7 @@ function buildManagedFlags (config: MemberConfig): EtcdFlags {
     // Set even if a WAL exists. Otherwise etcd would bootstrap a second cluster if it found its data directory empty.
     'initial-cluster-state': 'existing',
     'initial-cluster': config.initialCluster?.join(','),
+    'listen-metrics-urls': config.listenMetricsUrls?.join(','),
     ...config.sharedFlags
   })
 }

@@ -5,7 +5,9 @@
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { readClusterConfig, repairSettings, reportFlags } from '../../admission/state/stored-settings.ts'
-import { completeEtcdSettings, ETCD_SETTING_NAMES, pickEtcdSettings } from '../../config/settings.ts'
+import {
+  completeEtcdSettings, ETCD_SETTING_NAMES, etcdMetricsPort, filterSettings, METRICS_PORT_SETTING, pickEtcdSettings
+} from '../../config/settings.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { errorMessage } from '../../lib/errors.ts'
@@ -20,6 +22,7 @@ import { renewCertificate } from '../certificates/renewal.ts'
 import { JoinError } from '../errors.ts'
 import { withMemberEtcd } from '../etcd/access.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
+import { isMetricsPortPending } from '../etcd/metrics-port.ts'
 import type { JoinEventListener } from '../events.ts'
 import { pollAndEnforceFence } from '../fencing/check.ts'
 import { fencedError } from '../fencing/fence.ts'
@@ -248,7 +251,7 @@ export async function syncPeriodically (
 
 /** Lists the etcd flags that would change if the member restarted now. Empty if the local etcd does not respond. */
 export async function listPendingFlags (
-  memberDir: MemberDir, member: ActiveMember, { values }: ExtraFlags
+  memberDir: MemberDir, member: ActiveMember, ownFlags: ExtraFlags
 ): Promise<string[]> {
   const { runningFlags } = member
   const copy = await readSettingsCopy(memberDir, member)
@@ -258,8 +261,10 @@ export async function listPendingFlags (
   // A standalone cluster always stores its settings, so their absence is a loss, not a change.
   const areSettingsLost = member.standalone === true && read.value.settingsSource.kind === 'unset'
   if (areSettingsLost) return []
-  const overrides = Object.fromEntries(values)
+  const overrides = Object.fromEntries(ownFlags.values)
   const flags = { ...selectSharedFlags(member, read.value.settings, overrides), ...overrides }
   const desired = completeEtcdSettings(pickEtcdSettings(flags))
-  return ETCD_SETTING_NAMES.filter(name => desired[name] !== runningFlags[name])
+  const pending = ETCD_SETTING_NAMES.filter(name => desired[name] !== runningFlags[name])
+  const metricsPort = etcdMetricsPort(filterSettings(read.value.settings))
+  return isMetricsPortPending(metricsPort, runningFlags, ownFlags) ? [...pending, METRICS_PORT_SETTING] : pending
 }

@@ -2,13 +2,15 @@
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
-import { CERTIFICATE_RESTRICTIONS, fallbackValue, selectSettings } from '../../../config/settings.ts'
+import {
+  CERTIFICATE_RESTRICTIONS, etcdMetricsPort, fallbackValue, METRICS_PORT_SETTING, selectSettings
+} from '../../../config/settings.ts'
 import type { Settings } from '../../../config/settings.ts'
-import { completeAccessFlags } from '../../../etcd/access-flags.ts'
+import { completeAccessFlags, parseListenUrls } from '../../../etcd/access-flags.ts'
 import { formatFlags, nameFlags } from '../../../etcd/flags.ts'
 import type { EtcdFlags, MemberTls } from '../../../etcd/flags.ts'
 import { hasErrorCode } from '../../../lib/errors.ts'
-import { isLoopback, urlHost } from '../../../lib/net.ts'
+import { isLoopback, urlHost, urlPort } from '../../../lib/net.ts'
 import { isValidForHost } from '../../../pki/certificates.ts'
 import { readCaExpiry } from '../../certificates/authorities.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
@@ -16,7 +18,8 @@ import {
   buildMemberConfig, describeOpenWildcards, parseExtraFlags, renderFlags, selectOutgoingTls, toLocalUrls
 } from '../../etcd/config.ts'
 import type { ExtraFlags, MemberConfig } from '../../etcd/config.ts'
-import { toPeerAddress } from '../../etcd/urls.ts'
+import { findMetricsBlocker, listMetricsUrls, METRICS_FLAG, reportMetricsPort } from '../../etcd/metrics-port.ts'
+import { isListening, toLocalPeerUrl, toPeerAddress } from '../../etcd/urls.ts'
 import { readClusterCache, selectSharedFlags } from '../../state/cluster-cache.ts'
 import type { MemberDir } from '../../state/directory.ts'
 import { diffFlags, readEnvFile } from '../../state/env-file.ts'
@@ -34,12 +37,14 @@ export async function configureMember (
 ): Promise<PreparedMember> {
   const { memberDir, runner } = context
   const state = await runner.prepareState(membership.member)
-  const sharedFlags = await chooseSharedFlags(context, state)
+  const { settings } = await readClusterCache(memberDir)
+  const sharedFlags = await chooseSharedFlags(context, state, settings)
   const { initialCluster } = membership
   const extraFlags = keepRestrictions(context, state)
-  const desired = buildMemberConfig({ memberDir, extraFlags }, state, tls, { sharedFlags, initialCluster })
+  const required = buildMemberConfig({ memberDir, extraFlags }, state, tls, { sharedFlags, initialCluster })
+  const desired = { ...required, listenMetricsUrls: await chooseMetricsUrls(context, state, required, settings) }
   const lastGood = await findFallback(memberDir, state, desired)
-  const config = lastGood === undefined ? desired : buildFallbackConfig(memberDir, state, lastGood)
+  const config = lastGood === undefined ? desired : await buildFallbackConfig(context, state, lastGood)
   warnIfBehindNat(context, state)
   // A join and an adoption refuse this. A member that Lockkeeper already runs must start.
   const exposure = describeOpenWildcards(config)
@@ -47,17 +52,42 @@ export async function configureMember (
 
   const runningCaExpiry = state.standalone === true ? await readCaExpiry(memberDir) : undefined
   const etcd = await chooseLocalAccess(state, config, tls)
-  const member = toStartingMember({ ...state, runningCaExpiry, etcd }, config, { isFallback: lastGood !== undefined })
+  const start = { isFallback: lastGood !== undefined, ownFlags: extraFlags }
+  const member = toStartingMember({ ...state, runningCaExpiry, etcd }, config, start)
   const change = changeBetween(membership.stored, member)
   const isSaved = await saveStartingMember(memberDir, change, { hasStartedBefore: isActive(state) })
   return { member, config, binary, unsavedChange: isSaved ? undefined : change }
 }
 
 /** Returns the etcd flags that the member takes from its copy of the cluster settings. */
-async function chooseSharedFlags (context: JoinContext, state: AdmittedMember): Promise<Settings> {
-  const { settings } = await readClusterCache(context.memberDir)
+async function chooseSharedFlags (context: JoinContext, state: AdmittedMember, settings: Settings): Promise<Settings> {
   const requested = selectSharedFlags(state, settings, Object.fromEntries(context.extraFlags.values))
   return keepSufficientQuota(context, state, requested)
+}
+
+/** Returns the URLs of the cluster's metrics port, unless the member has its own, or could not start with them. */
+async function chooseMetricsUrls (
+  context: JoinContext, state: AdmittedMember, config: MemberConfig, settings: Settings
+): Promise<string[] | undefined> {
+  const port = etcdMetricsPort(settings)
+  if (port === undefined || config.extraFlags.values.has(METRICS_FLAG)) return undefined
+  const urls = listMetricsUrls(config, port)
+  return urls.length > 0 && await canServeMetrics(context, state, config, urls) ? urls : undefined
+}
+
+/** etcd exits if it cannot bind its metrics port, so the member starts without one instead, and warns. */
+async function canServeMetrics (
+  { etcdEnvFile, onEvent }: JoinContext, state: AdmittedMember, config: MemberConfig, urls: readonly string[]
+): Promise<boolean> {
+  const blocker = await findMetricsBlocker(config, urls)
+  if (blocker === undefined) return true
+  // A service's configuration can be written again while its etcd runs, and has the port itself.
+  const hasSamePort = state.runningFlags?.[METRICS_PORT_SETTING] === String(urlPort(urls[0] ?? ''))
+  if (etcdEnvFile !== undefined && hasSamePort && await isListening(toLocalPeerUrl(state))) return true
+  const message = `starting etcd without its metrics port: ${blocker}. Free the port, or change the setting ` +
+    `${METRICS_PORT_SETTING}, and then restart this member`
+  onEvent({ kind: 'warning', code: 'OptionIgnored', message })
+  return false
 }
 
 /**
@@ -102,7 +132,8 @@ async function chooseLocalAccess (
 
 /** Returns the state of a member whose etcd is about to start with `config`. */
 function toStartingMember (
-  state: AdmittedMember, config: MemberConfig, { isFallback }: { readonly isFallback: boolean }
+  state: AdmittedMember, config: MemberConfig,
+  { isFallback, ownFlags }: { readonly isFallback: boolean, readonly ownFlags: ExtraFlags }
 ): AdmittedMember {
   const advertisedUrl = config.advertiseClientUrls[0] ?? state.clientUrl
   const flags = renderFlags(config)
@@ -110,7 +141,7 @@ function toStartingMember (
   const member: AdmittedMember = {
     ...state,
     phase: state.phase === 'joined' ? 'joined' : 'started',
-    runningFlags: { ...selectSettings(flags), ...accessFlags },
+    runningFlags: { ...selectSettings(flags), ...reportMetricsPort(ownFlags, flags.get(METRICS_FLAG)), ...accessFlags },
     failedFlags: isFallback ? state.failedFlags : undefined,
     hasFallenBack: isFallback ? true : undefined
   }
@@ -185,8 +216,15 @@ async function findFallback (
   return isSameChange ? lastGood : undefined
 }
 
-function buildFallbackConfig (memberDir: MemberDir, member: AdmittedMember, lastGood: EtcdFlags): MemberConfig {
+async function buildFallbackConfig (
+  context: JoinContext, member: AdmittedMember, lastGood: EtcdFlags
+): Promise<MemberConfig> {
   const peerUrl = lastGood.get('initial-advertise-peer-urls') ?? member.peerUrl
-  const extraFlags = { args: formatFlags(lastGood), values: lastGood }
-  return buildMemberConfig({ memberDir, extraFlags }, { ...member, peerUrl }, undefined)
+  function build (values: EtcdFlags): MemberConfig {
+    const extraFlags = { args: formatFlags(values), values }
+    return buildMemberConfig({ memberDir: context.memberDir, extraFlags }, { ...member, peerUrl }, undefined)
+  }
+  const config = build(lastGood)
+  if (await canServeMetrics(context, member, config, parseListenUrls(lastGood.get(METRICS_FLAG) ?? ''))) return config
+  return build(new Map([...lastGood].filter(([name]) => name !== METRICS_FLAG)))
 }
