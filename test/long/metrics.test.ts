@@ -7,7 +7,7 @@ import { promisify } from 'node:util'
 import t from 'tap'
 import { findFreePort } from '../../src/member/etcd/free-port.ts'
 import { capture } from '../support/capture.ts'
-import { createBearerToken, startServer, temporaryDirectory } from '../support/server.ts'
+import { createBearerToken, lockkeeper, startServer, temporaryDirectory } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
 if (spawnSync('promtool', ['--version']).error !== undefined) {
@@ -31,7 +31,20 @@ function clientSeries (remainingDays: number, instance = 'a'): Record<string, st
   }
 }
 
+/** Returns the series of a member's database, given in percent of its quota. */
+function databaseSeries (size: number, inUse: number): Record<string, string> {
+  return {
+    'lockkeeper_member_db_size_bytes{member="m1"}': `${size}x10`,
+    'lockkeeper_member_db_size_in_use_bytes{member="m1"}': `${inUse}x10`,
+    'lockkeeper_member_db_quota_bytes{member="m1"}': '100x10'
+  }
+}
+
 const cases: readonly AlertCase[] = [
+  ['LockkeeperDatabaseAlmostFull', 'firing', 3, databaseSeries(80, 20)],
+  ['LockkeeperDatabaseAlmostFull', 'firing', 3, databaseSeries(95, 95)],
+  ['LockkeeperDatabaseAlmostFull', 'inactive', 3, databaseSeries(79, 79)],
+  ['LockkeeperDatabaseAlmostFull', 'inactive', 3, { 'lockkeeper_member_db_size_bytes{member="no-quota"}': '1e12x10' }],
   ['LockkeeperNoQuorum', 'firing', 3, { lockkeeper_ready: '0x10', lockkeeper_no_quorum: '1x10' }],
   ['LockkeeperNoQuorum', 'inactive', 3, { lockkeeper_ready: '0x10', lockkeeper_no_quorum: '0x10' }],
   ['LockkeeperNoQuorum', 'inactive', 3, {
@@ -152,6 +165,20 @@ t.test('each alert fires only under its intended conditions', async t => {
   }
 })
 
+t.test('the alert on a database says whether defragmenting would help', async t => {
+  const file = join(await temporaryDirectory(t), 'case.yml')
+  const cases = [[20, /would shrink the database to about 20% of it/], [85, /would not help, because 85% of/]] as const
+  for (const [inUse, description] of cases) {
+    const series = Object.entries(databaseSeries(90, inUse)).map(([name, values]) => ({ series: name, values }))
+    // promtool prints an alert with its annotations only if the test does not expect it.
+    const expectation = { alertname: 'LockkeeperDatabaseAlmostFull', eval_time: '3m', exp_alerts: [] }
+    const tests = [{ interval: '1m', input_series: series, alert_rule_test: [expectation] }]
+    await writeFile(file, JSON.stringify({ rule_files: [ALERTS_FILE], tests }))
+    const { stdout, stderr } = spawnSync('promtool', ['test', 'rules', file], { encoding: 'utf8' })
+    t.match(stdout + stderr, description)
+  }
+})
+
 interface QueryResponse {
   readonly status: string
   readonly data?: { readonly result: readonly unknown[] }
@@ -162,15 +189,25 @@ interface Dashboard {
 }
 
 t.test('the scrape configuration in docs/metrics.md works, and every dashboard query is valid', async t => {
-  const server = await startServer(t)
+  const etcdPort = await findFreePort()
+  const previous = await startServer(t)
+  const setPort = async (port: number): ReturnType<typeof lockkeeper> =>
+    lockkeeper('settings', 'set', `etcd-metrics-port=${port}`, `--data-dir=${previous.dataDir}`)
+  t.match(await setPort(previous.port), { code: 2, stderr: 'the cluster uses that port' })
+  t.match(await setPort(etcdPort), { code: 0, stdout: 'Restart the members' })
+  await previous.stop()
+  const server = await startServer(t, { dataDir: previous.dataDir, port: previous.port })
   const directory = await temporaryDirectory(t)
   const port = await findFreePort()
   await writeFile(join(directory, 'lockkeeper.token'), await createBearerToken(server, '--role=viewer'))
   const page = await readFile(join(DEPLOY_DIR, '..', 'docs', 'metrics.md'), 'utf8')
   const documentedConfig = capture(/```yaml\n([^]*?)```/, page)
+  const etcdJob = capture(/```yaml\n( +- job_name: etcd[^]*?)```/, page)
+    .replace(/targets: \[.*?\]/, `targets: ['127.0.0.1:${etcdPort}']`)
   const { caFile } = JSON.parse(await readFile(join(server.dataDir, 'server.json'), 'utf8')) as { caFile: string }
   const config = documentedConfig
     .replace(/targets: \[.*?\]/, `targets: ['127.0.0.1:${server.port}']`)
+    .replace('rule_files:', `${etcdJob}rule_files:`)
     .replace('ca.crt', caFile)
     .replace('alerts.yml', ALERTS_FILE)
   await writeFile(join(directory, 'prometheus.yml'), `global: { scrape_interval: 1s }\n${config}`)
@@ -188,6 +225,12 @@ t.test('the scrape configuration in docs/metrics.md works, and every dashboard q
     const { data } = await query('lockkeeper_ready == 1')
     return data !== undefined && data.result.length > 0
   })
+  await until('the server and etcd\'s own port report the same quota', async () => {
+    const { data } = await query('lockkeeper_member_db_quota_bytes == on () etcd_server_quota_backend_bytes{job="etcd"}')
+    return data?.result.length === 1
+  })
+  const inUse = await query('0 < lockkeeper_member_db_size_in_use_bytes <= lockkeeper_member_db_size_bytes')
+  t.equal(inUse.data?.result.length, 1)
   const { panels } = JSON.parse(await readFile(join(DEPLOY_DIR, 'grafana', 'lockkeeper.json'), 'utf8')) as Dashboard
   for (const { title, targets } of panels) {
     for (const { expr } of targets) {

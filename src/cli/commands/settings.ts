@@ -4,14 +4,15 @@ import type { ClusterView, StoredSettings } from '../../admission/rules/types.ts
 import { updateSettings } from '../../admission/state/stored-settings.ts'
 import { clusterOptions } from '../../config/options.ts'
 import {
-  fallbackValue, filterSettings, isEtcdSettingName, isSettingName, parseSettings, requireSettingName, resolveSettings,
-  RESTART_SETTING_NAMES, SETTING_NAMES
+  etcdMetricsPort, fallbackValue, filterSettings, isEtcdSettingName, isSettingName, METRICS_PORT_SETTING, parseSettings,
+  requireSettingName, resolveSettings, RESTART_SETTING_NAMES, SETTING_NAMES
 } from '../../config/settings.ts'
 import type { SettingName, Settings } from '../../config/settings.ts'
 import { diagnoseLostSettings, formatDriftingMembers, readDrift, restartHint } from '../../doctor/drift.ts'
 import type { Drift } from '../../doctor/drift.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { isOutcomeUnknown } from '../../lib/etcd.ts'
+import { urlPort } from '../../lib/net.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
 import { syncMember } from '../../member/sync/sync.ts'
@@ -150,6 +151,7 @@ function checkChange (current: Settings, updated: Settings, view: ClusterView, i
   if (isStandalone && updated['required-access-flags'] !== undefined && !('required-access-flags' in current)) {
     throw new UsageError('cannot set required-access-flags: it applies only to a cluster that another tool has set up')
   }
+  if (updated[METRICS_PORT_SETTING] !== current[METRICS_PORT_SETTING]) checkMetricsPort(updated, view)
   const quota = updated['quota-backend-bytes']
   if (quota === current['quota-backend-bytes'] || (quota === undefined && !isStandalone)) return
   const quotaBytes = Number(quota ?? fallbackValue('quota-backend-bytes'))
@@ -157,6 +159,17 @@ function checkChange (current: Settings, updated: Settings, view: ClusterView, i
   if (quotaBytes < 0 || quotaBytes > usedBytes) return
   throw new UsageError(`cannot set the quota to ${formatSize(quotaBytes)}: the database already uses ` +
     `${formatSize(usedBytes)}, so etcd would reject all writes`, { hint: 'Shrink it first with `lockkeeper defrag`' })
+}
+
+/** etcd starts before its node's server, and would take the port from it. */
+function checkMetricsPort (settings: Settings, { members, replicas }: ClusterView): void {
+  const port = etcdMetricsPort(settings)
+  const memberUrls = members.flatMap(({ peerUrls, clientUrls }) => [...peerUrls, ...clientUrls])
+  const urls = [...memberUrls, ...replicas.map(({ address }) => address)]
+  const conflict = urls.find(url => URL.canParse(url) && urlPort(url) === port)
+  if (conflict === undefined) return
+  throw new UsageError(`cannot set ${METRICS_PORT_SETTING}: the cluster uses that port at ${conflict}`,
+    { hint: 'Choose another port' })
 }
 
 async function reportSettings (cluster: Cluster): Promise<SettingReport[]> {

@@ -14,6 +14,9 @@ t.test('rejects settings with which etcd would not start or would never compact'
     [{ 'auto-compaction-retention': '1d' }, /duration/],
     [{ 'auto-compaction-mode': 'revision' }, /number of revisions/],
     [{ 'auto-compaction-retention': '10000' }, /as hours/],
+    [{ 'etcd-metrics-port': '80' }, /between 1024 and 65535/],
+    [{ 'etcd-metrics-port': '9443' }, /none of/],
+    [{ 'etcd-metrics-port': 'http://0.0.0.0:2381' }, /such as 2381/],
     [{ 'force-new-cluster': 'true' }, /unknown setting/]
   ] as const) {
     t.throws(() => parseSettings(values), { code: 'InvalidSetting', message })

@@ -19,6 +19,18 @@ t.test('expects etcd\'s default for an absent setting only in a standalone clust
   t.match(findDrift({}, true, withQuotas('8', '8')), [{ expected: '2147483648' }])
 })
 
+t.test('reports a metrics port that differs from the setting, except on a member that does not know it', async t => {
+  const members = [
+    { name: 'm1', flags: { 'etcd-metrics-port': '2381' } },
+    { name: 'm2', flags: { 'etcd-metrics-port': 'off' } },
+    { name: 'older', flags: {} }
+  ]
+  t.match(diagnoseDrift(findDrift({ 'etcd-metrics-port': '2381' }, true, members)),
+    [{ message: /on m2 \(off\)\.$/, remediation: 'another program has that port' }])
+  t.same(findDrift({}, false, members),
+    [{ setting: 'etcd-metrics-port', expected: 'off', members: [{ name: 'm1', value: '2381' }] }])
+})
+
 t.test('warns about a server option only if it contradicts a cluster setting', async t => {
   const findings = diagnoseOverrides({ 'max-members': '5', 'lock-ttl': '3s' },
     { 'max-members': '9', 'lock-ttl': '3s', 'start-timeout': '3m' })

@@ -6,6 +6,8 @@ import type { Test } from 'tap'
 import type { Settings } from '../../../../../src/config/settings.ts'
 import { MIN_ETCD_VERSION } from '../../../../../src/etcd/version.ts'
 import { parseExtraFlags, renderFlags } from '../../../../../src/member/etcd/config.ts'
+import { findFreePort } from '../../../../../src/member/etcd/free-port.ts'
+import { isMetricsPortPending } from '../../../../../src/member/etcd/metrics-port.ts'
 import type { JoinEvent } from '../../../../../src/member/events.ts'
 import { configureMember } from '../../../../../src/member/join/phases/configure.ts'
 import { recoverService } from '../../../../../src/member/join/phases/recover.ts'
@@ -23,6 +25,8 @@ import { joinPlatform } from '../../fixtures.ts'
 import { collectMalformedFiles } from '../../../../support/malformed-files.ts'
 
 const QUOTA = 'quota-backend-bytes'
+const METRICS_PORT = 'etcd-metrics-port'
+const METRICS_FLAG = 'listen-metrics-urls'
 const BINARY = { path: '/usr/bin/etcd', version: MIN_ETCD_VERSION, source: 'path' } as const
 
 /** Sets up a service's member that has run with the given settings. */
@@ -122,4 +126,53 @@ t.test('an existing member starts with a warning if an open port is on all inter
   t.match(takeWarnings(), [{ code: 'AccessFlagsDiffer', message: '--listen-client-urls=http://ADDRESS:2379' }])
   await start('--listen-client-urls=http://127.0.0.1:2379', '--listen-peer-urls=http://127.0.0.1:2380')
   t.strictSame(takeWarnings(), [])
+})
+
+async function occupy (t: Test, port: number): Promise<void> {
+  const server = createServer(socket => socket.destroy()).listen(port, '127.0.0.1')
+  t.teardown(() => { server.close() })
+  await once(server, 'listening')
+}
+
+t.test('opens the metrics port only by the setting, and only on the addresses of the client port', async t => {
+  const { memberDir, lastGood, store, start } = await setUp(t, {})
+  const port = await findFreePort()
+  const isPending = async (wanted: number | undefined, ...args: string[]): Promise<boolean> =>
+    isMetricsPortPending(wanted, (await readMemberFile(memberDir))?.runningFlags ?? {}, parseExtraFlags(args))
+  t.notOk(lastGood.has(METRICS_FLAG))
+  t.same([await isPending(undefined), await isPending(port)], [false, true])
+
+  await store({ [METRICS_PORT]: String(port) })
+  const flags = await start('--listen-client-urls=http://127.0.0.1:2379,http://127.0.0.2:2379,unix://etcd.sock')
+  t.equal(flags.get(METRICS_FLAG), `http://127.0.0.1:${port},http://127.0.0.2:${port}`)
+  t.same([await isPending(undefined), await isPending(port)], [true, false])
+
+  const ownFlag = `--${METRICS_FLAG}=http://127.0.0.1:9379`
+  t.equal((await start(ownFlag)).get(METRICS_FLAG), 'http://127.0.0.1:9379')
+  t.same([await isPending(undefined, ownFlag), await isPending(port, ownFlag)], [false, false])
+  t.notOk(isMetricsPortPending(undefined, {}, parseExtraFlags([])), 'an upgrade from an older version restarts nothing')
+})
+
+t.test('starts without a metrics port that it cannot have, also with the last flags that worked', async t => {
+  const port = await findFreePort()
+  const { memberDir, lastGood, events, store, start, fail } = await setUp(t, { [METRICS_PORT]: String(port) })
+  t.ok(lastGood.has(METRICS_FLAG))
+  await occupy(t, port)
+  t.notOk((await start('--snapshot-count=10k')).has(METRICS_FLAG))
+  t.match(events.findLast(({ kind }) => kind === 'warning'), { code: 'OptionIgnored', message: `port ${port} is in use` })
+  t.equal((await readMemberFile(memberDir))?.runningFlags?.[METRICS_PORT], 'off')
+
+  await fail()
+  t.same(await start('--snapshot-count=10k'), new Map([...lastGood].filter(([name]) => name !== METRICS_FLAG)))
+
+  await store({ [METRICS_PORT]: new URL(lastGood.get('listen-peer-urls')!).port })
+  t.notOk((await start()).has(METRICS_FLAG), 'its own peer port')
+})
+
+t.test('keeps the metrics port of a service whose etcd is running', async t => {
+  const port = await findFreePort()
+  const { lastGood, start } = await setUp(t, { [METRICS_PORT]: String(port) })
+  await occupy(t, port)
+  await occupy(t, Number(new URL(lastGood.get('listen-peer-urls')!).port))
+  t.same(await start(), lastGood)
 })
