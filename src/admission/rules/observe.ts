@@ -268,6 +268,7 @@ function toObservedMember (
     responseMs: observation.probe.responseMs,
     roundTripMs: observation.probe.roundTripMs,
     counters: observation.probe.counters,
+    descriptors: observation.probe.descriptors,
     normalizedPeerUrls: peerUrls.map(normalizePeerUrl),
     health: isStalled ? 'stalled' : classifyHealth(member, observation, isReachable, slowAfterMs),
     alive,

@@ -52,6 +52,13 @@ export interface PerformanceCounters {
   readonly leaderChanges: number
 }
 
+/** The file descriptors of an etcd process. */
+export interface FileDescriptors {
+  readonly open: number
+  /** The soft limit (RLIMIT_NOFILE). */
+  readonly limit: number
+}
+
 /** The result of probing one member once. */
 export interface Probe {
   /** Undefined if no client URL returned a Status response from this member. */
@@ -79,6 +86,8 @@ export interface Probe {
   readonly disconnectedPeers?: readonly MemberId[] | undefined
   /** From the member's cached metrics, so they may be several seconds older than the probe. */
   readonly counters?: PerformanceCounters | undefined
+  /** From the same metrics. */
+  readonly descriptors?: FileDescriptors | undefined
   /** The member's etcd version, if known. */
   readonly version?: string | undefined
   /** Whether the member's etcd version has learners. Undefined if neither its own version nor a voter's shows that. */

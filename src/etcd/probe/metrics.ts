@@ -1,5 +1,5 @@
 /** Reads etcd's Prometheus metrics. The metrics used here are the same in etcd 3.4 to 3.7. */
-import type { PerformanceCounters } from '../../admission/rules/types.ts'
+import type { FileDescriptors, PerformanceCounters } from '../../admission/rules/types.ts'
 import { memberIdFromHex } from '../../lib/etcd.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import { trustedPayload } from './http-client.ts'
@@ -27,6 +27,7 @@ export interface EtcdMetrics {
   /** The bytes of Raft messages that this member has received from each peer. */
   readonly receivedBytes: ReadonlyMap<MemberId, number>
   readonly counters: PerformanceCounters | undefined
+  readonly descriptors: FileDescriptors | undefined
 }
 
 interface MetricSample {
@@ -37,7 +38,7 @@ interface MetricSample {
 }
 
 /** Anchored and applied to one line at a time, which keeps matching linear on hostile input. */
-const SAMPLE_LINE = /^(etcd_\w+)(?:\{([^}]*)\})? (\S+)$/
+const SAMPLE_LINE = /^((?:etcd|process)_\w+)(?:\{([^}]*)\})? (\S+)$/
 
 /**
  * Fetches and parses the metrics at a member's client URL. Never rejects.
@@ -81,7 +82,8 @@ export function parseMetrics (text: string): EtcdMetrics {
       if (sample.name !== 'etcd_network_peer_received_bytes_total') return []
       return parseMemberIds([findLabel(sample, 'From') ?? '']).map(id => [id, sample.value] as const)
     })),
-    counters: toCounters(allSamples)
+    counters: toCounters(allSamples),
+    descriptors: toDescriptors(integer('process_open_fds'), integer('process_max_fds'))
   }
 }
 
@@ -96,6 +98,11 @@ export function toQuotaBytes (reported: number | string | undefined): number | u
 export function parseStartTimeMs (text: string): number | undefined {
   const seconds = Number(/^process_start_time_seconds (\S+)$/m.exec(text)?.[1])
   return Number.isFinite(seconds) ? seconds * 1_000 : undefined
+}
+
+/** Returns the file descriptors of a process, if both figures are known. */
+export function toDescriptors (open = NaN, limit = NaN): FileDescriptors | undefined {
+  return open > 0 && limit > 0 ? { open, limit } : undefined
 }
 
 function toCounters (samples: readonly MetricSample[]): PerformanceCounters | undefined {

@@ -28,7 +28,7 @@ import { describeVersion, withHiddenVersions } from './versions.ts'
 
 /** What a member returned on its client and peer ports. */
 interface MemberResponses extends ClientPortResponse, PeerPortTiming,
-  Pick<Probe, 'counters' | 'isClientPortClosed' | 'isUnreachableLocally' | 'resolvesToLoopback'> {
+  Pick<Probe, 'counters' | 'descriptors' | 'isClientPortClosed' | 'isUnreachableLocally' | 'resolvesToLoopback'> {
   readonly member: Member
   readonly peerPorts: readonly PeerResponses[]
   readonly lease: EtcdHttpResult
@@ -91,12 +91,13 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     const isClosed = rejectsThisHost && await isClientPortClosed(clients, member, clientPort.response, timeoutMs)
     const clientResponse = await (hasPeerEvidence && !mustWait ? clientPort.prompt() : clientPort.response)
     // The counters matter most for a member that is too slow to return its Status.
-    const { counters, quotaBytes } = await clients.cachedMetrics(member, 0) ?? {}
+    const { counters, descriptors, quotaBytes } = await clients.cachedMetrics(member, 0) ?? {}
     const resolvesToLoopback = timing.hasDialFailed === true && await hasLoopbackName(primaryPeerUrl(member))
     const responses = {
       member,
       peerPorts,
       counters,
+      descriptors,
       quotaBytes,
       isClientPortClosed: isClosed,
       resolvesToLoopback,
@@ -256,7 +257,8 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
     // The metric came with learners, in etcd 3.4.
     connectedPeers: release.supportsLearners === false ? undefined : connectedPeers,
     disconnectedPeers,
-    counters
+    counters,
+    descriptors: responses.descriptors
   }
 }
 

@@ -27,7 +27,9 @@ t.test('extracts member state from the Prometheus text format', async t => {
     'etcd_server_proposals_committed_total 1.234567e+06',
     'etcd_server_quota_backend_bytes 2.147483648e+09',
     'etcd_server_version{server_version="3.5.16"} 1',
-    'go_goroutines 120'
+    'go_goroutines 120',
+    'process_max_fds 1.048576e+06',
+    'process_open_fds 42'
   ].join('\n')
   t.strictSame(parseMetrics(text), {
     memberId: '18446744073709551615',
@@ -41,6 +43,7 @@ t.test('extracts member state from the Prometheus text format', async t => {
     committedIndex: 1_234_567,
     appliedIndex: 1_234_566,
     revision: 42,
+    descriptors: { open: 42, limit: 1_048_576 },
     connectedPeers: ['10', '12'],
     disconnectedPeers: ['11'],
     receivedBytes: new Map([['10', 1_500_000]]),
