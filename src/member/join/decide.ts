@@ -6,6 +6,7 @@ import { findFatalMessage } from '../etcd/spawn.ts'
 import type { ExitCause } from '../events.ts'
 import { isAdmitted } from '../state/member-file.ts'
 import type { AdmittedMember, MemberFile, MemberPhase } from '../state/member-file.ts'
+import { isOutOfSpaceError } from '../storage/disk.ts'
 
 export type NextStep =
   | { readonly kind: 'start', readonly member: AdmittedMember }
@@ -83,5 +84,5 @@ export function planRecovery (cause: ExitCause, phase: MemberPhase): RecoveryPla
 
 /** Reports whether etcd's last lines show that its disk, or its user's disk quota, is full. */
 export function isOutOfSpace (lastLines: readonly string[]): boolean {
-  return lastLines.some(line => /no space left on device|disk quota exceeded/.test(line))
+  return lastLines.some(isOutOfSpaceError)
 }

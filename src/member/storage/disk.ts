@@ -36,3 +36,8 @@ export async function findSpaceProblem (directory: string, databaseBytes = 0): P
 export function findExistingAncestor (path: string): string {
   return existsSync(path) ? path : findExistingAncestor(dirname(path))
 }
+
+/** Reports whether an error of etcd shows that its disk, or its user's disk quota, is full. */
+export function isOutOfSpaceError (message: string): boolean {
+  return /no space left on device|disk quota exceeded/.test(message)
+}
