@@ -46,4 +46,6 @@ export interface DefragOptions {
   /** Stops the run. A defragmentation in progress is awaited, because etcd cannot cancel it. */
   readonly signal: AbortSignal
   readonly onProgress: (message: string) => void
+  /** Deletes a file, given relative to etcd's data directory, if this host's member has it. Returns whether it did. */
+  readonly deleteLocalCopy?: ((copy: string) => Promise<boolean>) | undefined
 }

@@ -6,6 +6,9 @@ import type { ErrorCode } from '../lib/error-codes.ts'
 import { hexId } from '../lib/etcd.ts'
 import type { MemberId } from '../lib/etcd.ts'
 import { retryUntilOk } from '../lib/poll.ts'
+import { formatSize } from '../lib/size.ts'
+import { findNamedCopy } from '../member/storage/defrag-copies.ts'
+import { isOutOfSpaceError } from '../member/storage/disk.ts'
 import { clearNoSpaceAlarm } from './alarm.ts'
 import { awaitHealthyCluster, DefragError, lockTtlMs, RETRY_INTERVAL_MS } from './guard.ts'
 import type { HealthyCluster, Run } from './guard.ts'
@@ -144,6 +147,7 @@ async function defragment (run: Run, member: ObservedMember, report: DefragRepor
     return
   }
 
+  if (isOutOfSpaceError(result.failure.message)) throw await cleanUpFullDisk(run, member, result.failure.message)
   const message = `cannot defragment ${formatMember(member)}: ${result.failure.message}`
   const probe = await defragmenter.inspect(member, QUICK_CALL)
   // The member is idle again, or is not running at all.
@@ -151,6 +155,20 @@ async function defragment (run: Run, member: ObservedMember, report: DefragRepor
   lock?.markUnconfirmed()
   const suffix = lock === undefined ? '' : `, so the join lock stays for up to ${formatDuration(lockTtlMs(run))}`
   throw new DefragError(`${message}. The member may still be defragmenting${suffix}`, { code: 'Timeout' })
+}
+
+/** Deletes etcd's incomplete copy of the database if it is on this host, and returns the error that ends the run. */
+async function cleanUpFullDisk (run: Run, member: ObservedMember, etcdError: string): Promise<DefragError> {
+  const inUseBytes = member.status?.dbSizeInUseBytes
+  const size = inUseBytes === undefined ? '' : ` (about ${formatSize(inUseBytes)})`
+  const cause = `the disk of ${formatMember(member)} has no room for a second copy of its data${size}`
+  const copy = findNamedCopy(etcdError)
+  const isDeleted = copy !== undefined && await run.deleteLocalCopy?.(copy).catch(() => false) === true
+  const aftermath = isDeleted
+    ? `Deleted the incomplete copy ${copy}, which had filled that disk`
+    : 'The incomplete copy may keep that disk full, and etcd exits if it cannot write. On that host, delete any ' +
+      'member/snap/db.tmp.* in etcd\'s data directory now'
+  return new DefragError(`${cause}. ${aftermath}`, { code: 'InsufficientDiskSpace' })
 }
 
 /** Waits until the member has applied the writes that it missed. */

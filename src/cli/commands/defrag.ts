@@ -9,6 +9,7 @@ import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { formatSize } from '../../lib/size.ts'
+import { deleteDefragCopy } from '../../member/storage/defrag-copies.ts'
 import { withCluster } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
 import { jsonOption, withOptions } from '../options.ts'
@@ -51,6 +52,7 @@ and 3 if nothing was changed because the cluster is unavailable, degraded or bus
 async function defrag (flags: DefragFlags): Promise<void> {
   const onProgress = (message: string): void => { process.stderr.write(`${sanitize(message)}\n`) }
   const report = await withCluster(flags.target, async cluster => {
+    const memberDir = cluster.node?.memberDir
     const interrupt = new AbortController()
     onInterrupt(() => {
       onProgress('stopping after the current step. Interrupt again to exit now and leave the join lock to expire')
@@ -62,7 +64,8 @@ async function defrag (flags: DefragFlags): Promise<void> {
       dryRun: flags.dryRun === true,
       timeoutMs: flags.timeout,
       signal: interrupt.signal,
-      onProgress
+      onProgress,
+      deleteLocalCopy: memberDir && (async copy => deleteDefragCopy(memberDir.findEtcdDir(), copy))
     })
   })
   printResult(report, flags, sanitized => formatDefragReport(sanitized, flags))
@@ -84,6 +87,7 @@ function suggestFix ({ error, alarm }: DefragReport, flags: DefragFlags): string
           `If live data fills the database, delete keys or raise the quota. ${RUNBOOK}`
     case 'AlarmActive': return `Run \`lockkeeper defrag\` on the host of each of these members. ${RUNBOOK}`
     case 'LearnerFull': return `Stop the learner, then repeat this command. ${RUNBOOK}`
+    case 'InsufficientDiskSpace': return 'Make room on that disk, then repeat this command'
     case 'NoAccess': return 'Pass the members\' advertised client URLs in --etcd-endpoints'
     case 'Timeout': return 'When `lockkeeper status` shows a healthy cluster, repeat this with a longer --timeout'
     case 'Interrupted':

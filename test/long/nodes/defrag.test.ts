@@ -1,5 +1,7 @@
 /** Tests `lockkeeper defrag` on three members with TLS. LOCKKEEPER_ETCD_BINARY selects the etcd version. */
+import { execFileSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
+import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { NOOP_LOGGER } from '../../../src/admission/ports.ts'
@@ -13,8 +15,10 @@ import { connectEtcd } from '../../../src/etcd/connect.ts'
 import { systemClock } from '../../../src/lib/clock.ts'
 import { resolveHost } from '../../../src/lib/dns.ts'
 import { fail } from '../../../src/lib/etcd.ts'
+import { readFreeSpace } from '../../../src/member/storage/disk.ts'
 import { issueCertificate } from '../../../src/pki/certificates.ts'
 import { writePair } from '../../../src/pki/files.ts'
+import { readServerFile } from '../../../src/server/server-file.ts'
 import { startCluster, startMember } from '../../support/etcd.ts'
 import type { EtcdTls, Teardown, TestMember } from '../../support/etcd.ts'
 import { freeUrl } from '../../support/free-url.ts'
@@ -295,4 +299,26 @@ t.test('handles only the local member if all advertise the same client URL, as u
 t.test('warns that a single voter pauses service', async t => {
   const { first } = await setUp(t, [], 1)
   t.match(await lockkeeper('defrag', ...accessFlags(first)), { code: 0, stderr: /warning: this cluster has one voter/ })
+})
+
+t.test('on a full disk, deletes etcd\'s incomplete copy if it is on this host, and otherwise names it', async t => {
+  const dataDir = await temporaryDirectory(t)
+  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=600m,mode=700', 'tmpfs', dataDir])
+  t.teardown(() => { execFileSync('umount', ['--lazy', dataDir]) })
+  await startServer(t, { dataDir })
+  const { endpoints: [endpoint = ''], ca = '', cert = '', key = '' } = (await readServerFile(dataDir))!.etcd
+  const { client } = createRawClient(t, endpoint, { ca, cert, key })
+  for (let count = 0; count < 150; count++) await client.put(`key-${count}`).value(VALUE)
+  const { freeBytes } = await readFreeSpace(dataDir)
+  execFileSync('fallocate', ['--length', String(freeBytes - 15_000_000), join(dataDir, 'filler')])
+  const listCopies = async (): Promise<string[]> =>
+    (await readdir(join(dataDir, 'member/etcd/member/snap'))).filter(name => name.startsWith('db.tmp'))
+
+  t.match(await lockkeeper('defrag', `--data-dir=${dataDir}`), { code: 1, stderr: /no room.*Deleted/ })
+  t.same(await listCopies(), [])
+
+  const access = [`--etcd-endpoints=${endpoint}`, `--etcd-ca=${ca}`, `--etcd-cert=${cert}`, `--etcd-key=${key}`]
+  t.match(await lockkeeper('defrag', ...access), { code: 1, stderr: 'delete any member/snap/db.tmp.*' })
+  const [copy = 'none'] = await listCopies()
+  t.match((await lockkeeper('doctor', `--data-dir=${dataDir}`)).stdout, new RegExp(`DiskSpaceLow.*rm \\S+${copy}`, 's'))
 })
