@@ -7,7 +7,7 @@ import type { Endpoint } from '../etcd/client/endpoint.ts'
 import { nameTerms } from '../etcd/client-terms.ts'
 import type { Term } from '../etcd/client-terms.ts'
 import { observeAccess } from '../etcd/probe/access.ts'
-import { unverifiedPayload } from '../etcd/probe/http-client.ts'
+import { createEtcdHttpClient, unverifiedPayload } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { dial } from '../lib/dial.ts'
 import { hexId, primaryPeerUrl } from '../lib/etcd.ts'
@@ -24,7 +24,7 @@ import type { DoctorContext } from './context.ts'
 /** Allows for two lost packets. */
 const CONNECT_TIMEOUT_MS = 4_000
 
-/** Reports the other voters whose client port this host cannot reach. That may be intended, so it is a warning. */
+/** Reports the other voters whose client port this host cannot use. That may be intended, so it is a warning. */
 export async function checkClientUrls (view: ClusterView): Promise<Finding[]> {
   const unconfirmed = readyVoters(view).filter(({ localUrl, status }) => localUrl === undefined && status === undefined)
   return (await Promise.all(unconfirmed.map(checkClientPort))).flat()
@@ -34,9 +34,25 @@ async function checkClientPort (member: ObservedMember): Promise<Finding[]> {
   // k0s serves clients only on loopback.
   const urls = listOrigins(member.clientUrls).filter(url => !isLoopback(urlHost(url)))
   const results = await Promise.all(urls.map(isOpen))
-  if (urls.length === 0 || results.includes(true)) return []
+  if (urls.length === 0) return []
+  const openUrls = urls.filter((_url, index) => results[index])
+  if (openUrls.length === 0) {
+    return [createFinding('ClientUrlUnreachable',
+      `${formatMember(member)} is running, but this host cannot connect to its client URL ${urls.join(', ')}.`)]
+  }
+  if (await respondsAtAny(openUrls)) return []
+  // The kernel queues the connections that etcd does not accept.
   return [createFinding('ClientUrlUnreachable',
-    `${formatMember(member)} is running, but this host cannot connect to its client URL ${urls.join(', ')}.`)]
+    `${formatMember(member)} responds to its peers, but not to a new connection at ${openUrls.join(', ')}.`,
+    'It may have run out of file descriptors, or still be starting. On its host, run `lockkeeper doctor`.')]
+}
+
+/** Reports whether a server responds at any URL, if only to reject this host. */
+async function respondsAtAny (urls: readonly string[]): Promise<boolean> {
+  const client = createEtcdHttpClient({})
+  const requests = urls.map(async url => client.get(url, '/version', READ_TIMEOUT_MS))
+  const responses = await Promise.all(requests).finally(client.close)
+  return responses.some(response => response !== undefined)
 }
 
 /**

@@ -1,4 +1,4 @@
-import { dirname } from 'node:path'
+import { dirname, join } from 'node:path'
 import { X509Certificate } from 'node:crypto'
 import { formatMember, lacksQuorum } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
@@ -22,11 +22,13 @@ import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import type { Platform } from '../member/platform.ts'
 import { readNodeTrust } from '../member/state/certificates.ts'
 import { readMemberFile } from '../member/state/member-file.ts'
+import { listDefragCopies } from '../member/storage/defrag-copies.ts'
 import { readFreeSpace } from '../member/storage/disk.ts'
 import { findPair } from '../pki/discovery.ts'
 import { PkiError } from '../pki/files.ts'
 import { readValidity } from '../pki/validity.ts'
 import { diagnoseCertificate, diagnoseMissingServer } from '../status/cluster-findings.ts'
+import { diagnoseDescriptors } from '../status/descriptors.ts'
 import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { createIssuerCheck, needsIssuedCertificates } from '../status/issuer.ts'
@@ -43,7 +45,7 @@ import { omitCaConsequences } from './consequences.ts'
 import { checkConsistency } from './consistency.ts'
 import type { DoctorContext, Report } from './context.ts'
 import { diagnoseDrift, diagnoseLostSettings, diagnoseOverrides, readDrift } from './drift.ts'
-import { checkEtcdutl, checkReachability } from './host-survey.ts'
+import { checkEtcdutl, checkReachability, readDescriptors } from './host-survey.ts'
 import { diagnoseDisk } from './host.ts'
 import { API_TIMEOUT_MS, checkJoinUrls, checkSharedUrl, diagnoseApi, probeApi } from './join-api.ts'
 import type { ApiProbeResult } from './join-api.ts'
@@ -75,7 +77,7 @@ export async function runClusterChecks (
       Promise.all((view?.members ?? []).map(async member => gatherMemberFacts(cluster, member, peerHttp)))
     ])
     // These checks change the effective user, so they must not overlap with the file reads above.
-    const processFindings = await checkLocalProcesses(cluster)
+    const processFindings = await checkLocalProcesses(cluster, view)
     const drift = view === undefined || view.stale ? [] : await readDrift(cluster, view)
     const { backups, findings: backupFindings } = await checkBackups(platform)
     const findings = view === undefined
@@ -84,10 +86,10 @@ export async function runClusterChecks (
     // An expired CA causes most other findings, so it comes first.
     findings.unshift(...await checkCas(cluster, view, platform, api))
     findings.push(...await diagnoseRecovery(cluster, view, peerHttp), ...diagnoseProtection(protection, view))
-    // An unprotected controller and a removed member have more specific findings.
+    // An unprotected controller, and a member that was removed or has lost its data, have more specific findings.
     const isUnprotected = protection?.controllers[0]?.state === 'unprotected'
-    const isRemoved = findings.some(({ code }) => code === 'MemberRemoved')
-    if (server !== undefined && api?.ok === false && !isUnprotected && !isRemoved) {
+    const isGone = findings.some(({ code }) => code === 'MemberRemoved' || code === 'MemberMissing')
+    if (server !== undefined && api?.ok === false && !isUnprotected && !isGone) {
       findings.push(await diagnoseApi(server, api.message, startServer))
     }
     findings.push(
@@ -238,15 +240,21 @@ function estimateClockSkewMs (response: EtcdHttpResult, sentAtMs: number, receiv
   return dateMs > receivedAtMs ? dateMs - receivedAtMs : Math.min(0, dateMs + 1_000 - sentAtMs)
 }
 
-/** Checks the flags and disks of the local etcd processes, which cannot be inspected over the network. */
-async function checkLocalProcesses ({ node }: DoctorContext): Promise<Finding[]> {
+/** Checks the flags, disks and file descriptors of the local etcd processes. */
+async function checkLocalProcesses ({ node }: DoctorContext, view: ClusterView | undefined): Promise<Finding[]> {
   const findings: Finding[] = []
   const skippedPids = await inspectEtcdProcesses(async ({ pid, flags, environment, dataDir }) => {
     const label = `etcd (PID ${pid})`
     findings.push(...diagnoseProxy(label, environment), ...diagnoseFlags(label, flags))
+    // A member whose metrics can still be read is reported by its name.
+    const member = view?.members.find(({ name }) => name === flags.get('name'))
+    if (member?.descriptors === undefined) findings.push(...diagnoseDescriptors(label, await readDescriptors(pid)))
     // The disk of a member that Lockkeeper manages is checked even while etcd is down.
     const space = node?.memberDir === undefined ? await readFreeSpace(dataDir).catch(() => undefined) : undefined
-    if (space !== undefined && flags.has('data-dir')) findings.push(...diagnoseDisk(label, space))
+    const givenDir = flags.get('data-dir')
+    if (space === undefined || givenDir === undefined) return
+    const copies = (await listDefragCopies(dataDir)).map(copy => join(givenDir, copy))
+    findings.push(...diagnoseDisk(label, space, copies))
   })
   if (skippedPids.length > 0) {
     findings.push(createFinding(

@@ -8,6 +8,9 @@ import type { Report } from './context.ts'
 const K0S_CONSEQUENCES: readonly FindingCode[] =
   ['EtcdUnavailable', 'JoinApiUnreachable', 'IssuerUnusable', 'ControllerUnverified']
 
+/** Why a member may be down that a restart cannot fix. */
+const EXIT_CAUSES: readonly FindingCode[] = ['MemberFenced', 'MemberRemoved', 'MemberMissing']
+
 /** Puts the finding about k0s first, in place of its consequences. */
 export function addK0sFinding (report: Report, finding: Finding): Report {
   const { code, message, remediation } = finding
@@ -26,8 +29,8 @@ export function omitCaConsequences (findings: readonly Finding[]): Finding[] {
   return findings.filter(({ code }) => !isCaExpiring || (code !== 'CertificateExpiring' && code !== 'IssuerUnusable'))
 }
 
-/** Omits etcd's last exit if the member is down on purpose, because a restart would not help. */
+/** Omits etcd's last exit if the member is down on purpose or has lost its data, because a restart would not help. */
 export function omitExplainedExit (findings: readonly Finding[]): Finding[] {
-  const isExplained = findings.some(({ code }) => code === 'MemberFenced' || code === 'MemberRemoved')
+  const isExplained = findings.some(({ code }) => EXIT_CAUSES.includes(code))
   return findings.filter(({ code }) => !isExplained || code !== 'EtcdExited')
 }

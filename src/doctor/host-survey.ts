@@ -1,9 +1,12 @@
 /** Inspects this host, mostly for the rules in src/doctor/host.ts. */
 import { existsSync } from 'node:fs'
-import { dirname } from 'node:path'
-import type { ClusterView } from '../admission/rules/types.ts'
+import { readdir, readFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import type { ClusterView, FileDescriptors } from '../admission/rules/types.ts'
+import { toDescriptors } from '../etcd/probe/metrics.ts'
 import { dial } from '../lib/dial.ts'
 import { resolveHost } from '../lib/dns.ts'
+import { ignoreExitedOrHidden } from '../lib/errors.ts'
 import { isStarted } from '../lib/etcd.ts'
 import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
 import { readTcpConnections } from '../lib/tcp-table.ts'
@@ -15,6 +18,7 @@ import { describeUnrecognized } from '../member/identity/addresses.ts'
 import type { Platform } from '../member/platform.ts'
 import { describeFallback, readEnvFile } from '../member/state/env-file.ts'
 import { isActive, readMemberFile } from '../member/state/member-file.ts'
+import { listDefragCopies } from '../member/storage/defrag-copies.ts'
 import { readFreeSpace } from '../member/storage/disk.ts'
 import { checkPackages } from '../platforms/systemd/package-findings.ts'
 import { createFinding } from '../status/findings.ts'
@@ -38,7 +42,8 @@ export async function runHostChecks (platform: Platform): Promise<Finding[]> {
   // A damaged record must not hide the other findings. It keeps the member from starting, which is reported below.
   const interruption = await surveyInterruption(platform).catch(() => undefined)
   const findings = interruption === undefined ? [] : diagnoseInterruption(interruption, remedies)
-  findings.push(...diagnoseDisk(etcdDir, await readFreeSpace(etcdDir)))
+  const copies = (await listDefragCopies(etcdDir)).map(copy => join(etcdDir, copy))
+  findings.push(...diagnoseDisk(etcdDir, await readFreeSpace(etcdDir), copies))
   if (isBound) findings.push(...diagnoseAddress(member.peerUrl, remedies))
   if (isActive(member) && await isUnrecognized(platform, member)) {
     const { message, remediation } = describeUnrecognized(platform, member)
@@ -70,6 +75,13 @@ export async function checkReachability ({ members }: ClusterView): Promise<Find
   })
   const local = endpoints.find(endpoint => !peers.includes(endpoint) && endpoint.member.peer === 'member')
   return local === undefined ? [] : diagnoseReachability(local, peers, await readTcpConnections())
+}
+
+/** Counts the file descriptors of a local process, which works even if it accepts no connection. */
+export async function readDescriptors (pid: string): Promise<FileDescriptors | undefined> {
+  const entries = await readdir(`/proc/${pid}/fd`).catch(ignoreExitedOrHidden)
+  const limits = await readFile(`/proc/${pid}/limits`, 'utf8').catch(ignoreExitedOrHidden)
+  return toDescriptors(entries?.length, Number(/^Max open files +(\d+)/m.exec(limits ?? '')?.[1]))
 }
 
 /** Warns if the host of a standalone member has no etcdutl where a restore would look for it. Never rejects. */

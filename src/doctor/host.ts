@@ -3,6 +3,7 @@ import { formatMember } from '../admission/rules/quorum.ts'
 import type { ObservedMember } from '../admission/rules/types.ts'
 import { hexId } from '../lib/etcd.ts'
 import { isLocalAddress, isLoopback, urlHost, urlPort } from '../lib/net.ts'
+import { quoteShellArg } from '../lib/sanitize.ts'
 import { formatSize } from '../lib/size.ts'
 import type { TcpConnection } from '../lib/tcp-table.ts'
 import { moveHint } from '../member/remedies.ts'
@@ -27,14 +28,23 @@ export interface PeerEndpoint {
   readonly isPortOpen?: boolean
 }
 
-/** Reports low disk space in etcd's data directory. It is an error if etcd cannot create its next files. */
-export function diagnoseDisk (directory: string, { freeBytes, freeInodes }: FreeSpace): Finding[] {
+/**
+ * Reports low disk space in etcd's data directory. It is an error if etcd cannot create its next files.
+ * @param copies the paths of the files that a defragmentation has written there
+ */
+export function diagnoseDisk (
+  directory: string, { freeBytes, freeInodes }: FreeSpace, copies: readonly string[] = []
+): Finding[] {
   const findings: Finding[] = []
   if (freeBytes < WAL_RESERVE_BYTES) {
+    const remediation = copies.length > 0
+      ? 'A defragmentation has left a copy of the database there. Unless it is still running, run ' +
+        `\`rm ${copies.map(quoteShellArg).join(' ')}\`.`
+      : `Free up at least ${formatSize(WAL_RESERVE_BYTES)}, or enlarge the disk. Do not delete etcd's own files.`
     findings.push(createFinding(
       'DiskSpaceLow',
       `The disk of ${directory} has only ${formatSize(freeBytes)} available. etcd exits if it cannot write.`,
-      `Free up at least ${formatSize(WAL_RESERVE_BYTES)}, or enlarge the disk. Do not delete etcd's own files.`,
+      remediation,
       freeBytes < MIN_FREE_BYTES ? 'error' : 'warning'
     ))
   }

@@ -12,8 +12,10 @@ import type { Platform } from '../member/platform.ts'
 import { rejoinHint } from '../member/remedies.ts'
 import type { Remedies } from '../member/remedies.ts'
 import type { MemberDir } from '../member/state/directory.ts'
-import { readMemberFile, readMoveAsideId } from '../member/state/member-file.ts'
+import { isEstablished, readMemberFile, readMoveAsideId } from '../member/state/member-file.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
+import { hasWal } from '../member/storage/data-dir.ts'
+import { EtcdDataError } from '../member/storage/data-file.ts'
 import { explainOtherData, explainUnwritableVolume } from '../platforms/kubernetes/other-data.ts'
 import type { Pod } from '../platforms/kubernetes/pod.ts'
 import { createFinding, unavailableFinding } from '../status/findings.ts'
@@ -55,6 +57,7 @@ export async function diagnoseOutage (
   const lacksLogin = outage.reason === 'EtcdPermissionDenied' && member.standalone !== true
   if (lacksLogin && cluster.credentials.username === undefined && cluster.server === undefined) return NO_LOGIN
   if (outage.reason !== 'EtcdUnreachable') return unavailableFinding(outage)
+  if (hasLostWal(memberDir, member)) return dataLossFinding(member, platform)
   const { peerUrls } = await readKnownPeers(memberDir, member)
   const [own, ...peers] = await probePeerUrls([member.peerUrl, ...peerUrls], cluster.peerCredentials)
   return diagnoseSilentEtcd(outage, own?.state ?? 'unreachable', peers, platform.remedies)
@@ -63,6 +66,23 @@ export async function diagnoseOutage (
 function removalFinding ({ node, memberId }: AdmittedMember, { remedies }: Platform): Finding {
   return createFinding('MemberRemoved', `${node} left its cluster or was removed from it.`,
     `${rejoinHint(memberId, remedies)}.`)
+}
+
+function hasLostWal (memberDir: MemberDir, member: AdmittedMember): boolean {
+  try {
+    return isEstablished(memberDir, member) && !hasWal(memberDir.findEtcdDir())
+  } catch (error) {
+    // A directory that cannot be read may have the WAL. The member's own error names it.
+    if (error instanceof EtcdDataError) return false
+    throw error
+  }
+}
+
+function dataLossFinding ({ node, memberId }: AdmittedMember, { memberDir, remedies }: Platform): Finding {
+  return createFinding('MemberMissing',
+    `${node} cannot start with its data, because ${memberDir.findEtcdDir()} has no write-ahead log.`,
+    `If its disk is not mounted, mount it. Otherwise, if the other members have quorum, ${remedies.replace(memberId)}. ` +
+    `If the quorum is permanently lost, ${remedies.recoverQuorum}.`)
 }
 
 /** Probes the peer ports, which respond even without quorum. Never rejects. */

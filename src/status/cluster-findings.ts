@@ -8,6 +8,7 @@ import { REASONS } from '../lib/reasons.ts'
 import { isRenewalOverdue } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
 import { diagnoseDatabases } from './database.ts'
+import { diagnoseMemberDescriptors } from './descriptors.ts'
 import { createFinding } from './findings.ts'
 import type { Finding } from './findings.ts'
 import { diagnoseJoins } from './join-findings.ts'
@@ -41,6 +42,7 @@ export function collectFindings (
     createFinding('AlarmActive', `etcd has an active ${alarm} alarm.`, ALARM_REMEDIATIONS[alarm]))
   findings.push(
     ...diagnoseDatabases(view),
+    ...diagnoseMemberDescriptors(view),
     ...diagnoseEtcdVersion(view),
     ...diagnoseUnsafePeerUrl(view),
     ...diagnoseVoters(view, policy, nowMs, adviseOnAbsence),

@@ -38,6 +38,13 @@ export const FINDINGS = {
     meaning: 'etcd\'s disk on this host has fewer than 1000 free inodes.',
     remediation: 'Delete unneeded files on that disk, but not etcd\'s own.'
   },
+  FileDescriptorsLow: {
+    severity: 'warning',
+    exception: 'once it may have none left for clients',
+    meaning: 'An etcd has used 80% of the file descriptors that clients can have.',
+    remediation: 'On its host, find the client with the most connections in `ss -tn`, and restart it. If they are ' +
+      'all needed, raise etcd\'s limit (`LimitNOFILE=` under systemd), and restart the member.'
+  },
   AddressMissing: { severity: 'error', meaning: 'This host does not have the IP address of its member\'s peer URL.' },
   InboundBlocked: {
     severity: 'error',

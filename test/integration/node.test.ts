@@ -67,6 +67,9 @@ t.test('only `init` creates a cluster; `run` starts or joins it, and restarts wi
   t.equal(status.admission.policy.maxMembers, 5)
 
   await node.stop()
+  await rm(join(first, 'member/etcd/member/wal'), { recursive: true })
+  const { stdout: report } = await lockkeeper('doctor', `--data-dir=${first}`)
+  t.same(report.match(/^ERROR +\S+/gm), ['ERROR    [MemberMissing]'], 'a restart cannot help without the WAL')
   await rm(join(first, 'member'), { recursive: true })
   const rejoinCommand = new RegExp(`run --data-dir ${first} --listen \\S+ --token-file -`)
   t.match(await lockkeeper('init', ...firstFlags), { code: 3, stderr: rejoinCommand })

@@ -6,6 +6,7 @@ import { FINDING_CODES } from '../../../src/api/finding-codes.ts'
 import { omitExplainedExit } from '../../../src/doctor/consequences.ts'
 import { diagnoseAddress, diagnoseDisk, diagnoseLastExit, diagnoseReachability } from '../../../src/doctor/host.ts'
 import type { TcpConnection } from '../../../src/lib/tcp-table.ts'
+import { deleteDefragCopy, findNamedCopy, listDefragCopies } from '../../../src/member/storage/defrag-copies.ts'
 import { SYSTEMD_REMEDIES } from '../../../src/platforms/systemd/platform.ts'
 import { createFinding } from '../../../src/status/findings.ts'
 import { REPO_ROOT } from '../../support/executable.ts'
@@ -21,6 +22,16 @@ function reachability (connections: readonly TcpConnection[], overrides: Partial
   const peer = { member: voter('m2', overrides), addresses: ['192.0.2.2'], port: 2380 }
   return diagnoseReachability(local, [peer], connections).map(({ code }) => code)
 }
+
+t.test('a full disk names the copy that a defragmentation has left', async t => {
+  const etcdDir = t.testdir({ member: { snap: { 'db': '', 'db.tmp.123': '', 'db.tmp.456': '' } } })
+  const copy = findNamedCopy('write /elsewhere/member/snap/db.tmp.456: no space left on device') ?? ''
+  t.same([await deleteDefragCopy(etcdDir, copy), await deleteDefragCopy(etcdDir, copy)], [true, false])
+  const copies = await listDefragCopies(etcdDir)
+  t.match(diagnoseDisk('/data', { freeBytes: 0, freeInodes: Infinity }, copies),
+    [{ code: 'DiskSpaceLow', remediation: '`rm member/snap/db.tmp.123`' }])
+  t.same(diagnoseDisk('/data', { freeBytes: 512 * MIB, freeInodes: Infinity }, copies), [])
+})
 
 t.test('low disk space is a warning, and an error once etcd cannot create its next files', async t => {
   const check = (freeBytes: number, freeInodes: number): string[] =>
@@ -76,7 +87,7 @@ t.test('the reference lists exactly the codes of all findings', async t => {
 
 t.test('a fenced or removed member is not advised to restart etcd', async t => {
   const exit = diagnoseLastExit('killed', SYSTEMD_REMEDIES)
-  for (const code of ['MemberFenced', 'MemberRemoved'] as const) {
+  for (const code of ['MemberFenced', 'MemberRemoved', 'MemberMissing'] as const) {
     t.same(omitExplainedExit([exit, createFinding(code, '', '')]).map(finding => finding.code), [code])
   }
   t.has(omitExplainedExit([exit, createFinding('EtcdUnavailable', '', '')]), [exit])
