@@ -123,7 +123,8 @@ export type JoinResponse = Static<typeof JoinResponse>
 
 const EstimatedWait = Type.Integer({
   description: 'The expected time until admission, in seconds. Unknown if admission is blocked, if the current join ' +
-    'is overdue, or if the cluster will be full first. To schedule a retry, use Retry-After instead'
+    'is overdue, if the cluster will be full first, or if only the joiner\'s next request is missing. To schedule a ' +
+    'retry, use Retry-After instead'
 })
 
 export const QueuePosition = Type.Object({

@@ -4,11 +4,11 @@ import { displayName, pendingMembers } from '../admission/rules/quorum.ts'
 import type { ClusterView, Wait } from '../admission/rules/types.ts'
 import type { FindingCode } from '../api/finding-codes.ts'
 import type { AdmissionStatus, MembershipStatus } from '../api/schemas.ts'
-import { sanitize } from '../lib/sanitize.ts'
 import { groupByRemediation, unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { formatFailureTolerance } from '../status/report.ts'
 import type { ProtectionReport } from '../status/report.ts'
+import { renderText } from './text.ts'
 
 export const UNKNOWN_HEADLINE = 'Cluster status unknown'
 
@@ -58,23 +58,18 @@ export function renderBanner (level: BannerLevel, headline: string, subtitle: st
   const { icon, prefix } = LEVELS[level]
   return html`<div class="banner ${level}" role="status" data-title="${prefix}${headline}">
   <svg viewBox="0 0 20 20" aria-hidden="true"><path d="${icon}"/></svg>
-  <div><p class="headline">${headline}</p><p class="subtitle">${sanitize(subtitle)}</p></div>
+  <div><p class="headline">${headline}</p><p class="subtitle">!${renderText(subtitle)}</p></div>
 </div>`
 }
 
 /** Escapes a message, and converts the commands that it quotes to code elements. */
 export function renderMessage (text: string): string {
-  return renderInlineCode(text, QUOTED_COMMAND)
+  return renderText(text, QUOTED_COMMAND)
 }
 
 /** Escapes advice, and converts its spans in backticks to code elements. */
 export function renderAdvice (text: string): string {
-  return renderInlineCode(text, QUOTED_SPAN)
-}
-
-function renderInlineCode (text: string, pattern: RegExp): string {
-  const parts = sanitize(text).split(pattern)
-  return parts.map((part, index) => index % 2 === 0 ? html`${part}` : html`<code>${part}</code>`).join('')
+  return renderText(text, QUOTED_SPAN)
 }
 
 /** The banner is green only if there is nothing to report. */

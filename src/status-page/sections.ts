@@ -7,7 +7,6 @@ import type { ClusterView } from '../admission/rules/types.ts'
 import type { AdmissionStatus, JoinHistoryEntry, MembershipStatus, MemberSummary } from '../api/schemas.ts'
 import { formatExpiry, formatSeconds } from '../lib/duration.ts'
 import { hexId } from '../lib/etcd.ts'
-import { sanitize } from '../lib/sanitize.ts'
 import { formatSize } from '../lib/size.ts'
 import { formatReplacementTime } from '../status/countdowns.ts'
 import { createFinding } from '../status/findings.ts'
@@ -15,6 +14,7 @@ import type { Finding } from '../status/findings.ts'
 import { reportAdmission, reportJoins, reportMembers } from '../status/report.ts'
 import type { ProtectionReport } from '../status/report.ts'
 import { renderMessage, renderSummary } from './banner.ts'
+import { isolateValues, renderText } from './text.ts'
 
 const MAX_RECENT_JOINS = 12
 const SPLIT_BRAIN = createFinding(
@@ -34,9 +34,10 @@ export interface Sections {
 
 /** Renders the sections for which a view has current data. In a stale view, only the probes are current. */
 export function renderSections (
-  view: ClusterView, policy: Policy, protection?: ProtectionReport, hasSplitBrain = false,
+  clusterView: ClusterView, policy: Policy, protection?: ProtectionReport, hasSplitBrain = false,
   clientFindings: readonly Finding[] = []
 ): Sections {
+  const view = isolateValues(clusterView)
   const membership = reportMembers(view)
   const admission = reportAdmission(view, policy, protection)
   const findings = [...hasSplitBrain ? [SPLIT_BRAIN] : [], ...admission.findings, ...clientFindings]
@@ -97,11 +98,11 @@ function renderMembers (view: ClusterView, { members }: MembershipStatus): strin
     return html`<li class="${health} ${member.role}">
   !${renderMemberIcon(member, percent)}
   <div>
-    <h3>${sanitize(member.name)}</h3>
+    <h3>!${renderText(member.name)}</h3>
     <p>${role}, ${HEALTH_LABELS[health]}${percent === undefined ? '' : `, ${percent}% caught up`}</p>
     <p class="details">${details.filter(detail => detail !== '').join(' · ')}</p>
     !${expiresAt === null ? '' : html`<p class="details">certificate expires ${formatExpiry(expiresAt)}</p>`}
-    <p class="details" title="member ID and peer URL">${member.id}<br>${sanitize(member.peerURLs.join(', '))}</p>
+    <p class="details" title="member ID and peer URL">${member.id}<br>!${renderText(member.peerURLs.join(', '))}</p>
   </div>
 </li>`
   })}</ul>`
@@ -141,14 +142,14 @@ function renderAdmission (view: ClusterView, { blocker, lock, queue, replacement
   const cause = isBlocked ? html`<p class="blocker"><b>Blocked:</b> !${renderMessage(blocker.detail)}.</p>` : ''
   return html`!${cause}!${renderCurrentJoin(view, lock)}
 <h3 class="queue">Queue</h3>
-!${renderQueue(queue)}!${renderReplacements(replacements)}`
+!${renderQueue(queue, blocker === null ? 'waiting for its next request' : 'no estimate')}!${renderReplacements(replacements)}`
 }
 
 function renderReplacements (replacements: AdmissionStatus['replacements']): string {
   if (replacements.length === 0) return ''
   return html`<h3 class="queue">Waiting to rejoin</h3><ol class="queue">!${replacements.map(entry => {
     const details = `replaces its old member ${formatReplacementTime(entry)}`
-    return html`<li><span>${sanitize(entry.node)}</span> <span class="details">${details}</span></li>`
+    return html`<li><span>!${renderText(entry.node)}</span> <span class="details">${details}</span></li>`
   })}</ol>`
 }
 
@@ -157,7 +158,7 @@ function renderCurrentJoin (view: ClusterView, lock: AdmissionStatus['lock']): s
   const node = pending === undefined ? lock?.node : displayName(view, pending)
   if (node === undefined) return html`<p class="empty">No join in progress.</p>`
   // The lock names a member that is not pending during a removal, and just after a promotion.
-  if (pending === undefined && lock?.memberId !== null) return html`<p>${sanitize(node)} is joining or leaving.</p>`
+  if (pending === undefined && lock?.memberId !== null) return html`<p>!${renderText(node)} is joining or leaving.</p>`
   const record = pending === undefined ? undefined : view.records.get(pending.id)
   const since = record?.addedAt ?? lock?.since ?? ''
   const steps = [
@@ -171,18 +172,19 @@ function renderCurrentJoin (view: ClusterView, lock: AdmissionStatus['lock']): s
     return html`<li class="${isDone ? 'done' : unfinishedClass}">${label}</li>`
   })
   return html`<div class="joining">
-  <h3>${sanitize(node)}</h3> !${since === '' ? '' : html`<p>joining for !${renderElapsed(since)}</p>`}
+  <h3>!${renderText(node)}</h3> !${since === '' ? '' : html`<p>joining for !${renderElapsed(since)}</p>`}
   <ol class="steps">!${items}</ol>
   !${lock?.message ? html`<p class="details">!${renderMessage(lock.message)}</p>` : ''}
 </div>`
 }
 
-function renderQueue (queue: AdmissionStatus['queue']): string {
+/** @param withoutEstimate the text for a joiner whose wait cannot be estimated */
+function renderQueue (queue: AdmissionStatus['queue'], withoutEstimate: string): string {
   if (queue.length === 0) return html`<p class="empty">The queue is empty.</p>`
   return html`<ol class="queue">!${queue.map(({ node, since, estimatedWaitSeconds }) => {
     const elapsed = since === '' ? '' : html`queued for !${renderElapsed(since)}, `
-    const remaining = estimatedWaitSeconds === null ? 'no estimate' : `about ${estimatedWaitSeconds} s remaining`
-    return html`<li><span>${sanitize(node)}</span> <span class="details">!${elapsed}${remaining}</span></li>`
+    const remaining = estimatedWaitSeconds === null ? withoutEstimate : `about ${estimatedWaitSeconds} s remaining`
+    return html`<li><span>!${renderText(node)}</span> <span class="details">!${elapsed}${remaining}</span></li>`
   })}</ol>`
 }
 
@@ -232,7 +234,7 @@ function renderJoinRow (join: JoinHistoryEntry, isMember: boolean, fullWidthMs: 
     .filter(({ durationMs }) => durationMs >= 50)
     .map(({ name, durationMs }) => `${PHASE_LABELS[name]} ${formatSeconds(durationMs)}`)
   const changedAt = join.removedAt ?? join.evictedAt ?? join.promotedAt ?? join.addedAt
-  return html`<tr><th scope="row">${sanitize(join.node)}</th>
+  return html`<tr><th scope="row">!${renderText(join.node)}</th>
 <td>
   <svg aria-hidden="true" width="100%" height="8">!${segments}</svg>
   <p>!${renderMessage(formatOutcome(join, isMember))}</p><p class="details">${timings.join(', ')}</p>
@@ -262,6 +264,6 @@ function formatOutcome (join: JoinHistoryEntry, isMember: boolean): string {
 
 function renderServers ({ replicas }: AdmissionStatus): string {
   const items = replicas.map(({ address, version }) =>
-    html`<li>${sanitize(address)} <span class="details">${sanitize(version)}</span></li>`)
+    html`<li>!${renderText(address)} <span class="details">!${renderText(version)}</span></li>`)
   return html`<ul>!${items}</ul>`
 }

@@ -92,6 +92,8 @@ export function reportAdmission (
   const nowMs = Date.now()
   const { start, catchUp } = medianPhasesMs(view)
   const stabilizationMs = remainingStabilizationMs(view, nowMs)
+  // A joiner with an open request would have the lock by now. Those in the queue are asleep, or have given up.
+  const isIdle = blocker === undefined && stabilizationMs === 0
   return {
     lock: lock === undefined ? null : {
       node: lock.node,
@@ -107,7 +109,7 @@ export function reportAdmission (
       peerAddress,
       replica,
       since,
-      estimatedWaitSeconds: estimateWaitSeconds(view, policy, position, nowMs) ?? null
+      estimatedWaitSeconds: isIdle ? null : estimateWaitSeconds(view, policy, position, nowMs) ?? null
     })),
     replacements: reportReplacements(view),
     cleanups: reportCleanups(view, policy),

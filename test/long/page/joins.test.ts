@@ -73,6 +73,18 @@ t.test('warns of a pause and of one stopped voter of five, and says whether admi
   const paused = await waitForPage(page, { level: 'warning', title: /^Warning/, summary: /Admission is blocked\./ })
   t.match(paused.summary, reason, 'the reason is shown as it was typed')
   await reviewPage(t, page, 'paused')
+
+  await server.request('DELETE', '/v1beta1/admission/pause', admin)
+  const persian = 'می\u200cخواهیم etcd را ارتقا دهیم 👩\u200d💻'
+  await server.request('PUT', '/v1beta1/admission/pause', admin, { reason: persian })
+  await waitForPage(page, { summary: new RegExp(persian) })
+  const [firstWordX = 0, lastWordX = 0] = await page.evaluate<number[]>(`[0, 20].map(offset => {
+    const range = new Range()
+    range.setStart(document.querySelector('#summary bdi').firstChild, offset)
+    return range.setEnd(range.startContainer, offset + 1) ?? range.getBoundingClientRect().x
+  })`)
+  t.ok(firstWordX > lastWordX, 'right-to-left text starts on the right, although it has a Latin word in it')
+  await reviewPage(t, page, 'right-to-left')
   await server.request('DELETE', '/v1beta1/admission/pause', admin)
   await waitForPage(page, { level: 'ok' })
 

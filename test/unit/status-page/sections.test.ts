@@ -79,6 +79,15 @@ t.test('without quorum, only the members are rendered, and their advice is given
   }
 })
 
+t.test('a queued joiner has an estimate only while something other than itself delays it', async t => {
+  const queue = [{ node: 'q', peerAddress: '', replica: '', since: '', key: 'q', createRevision: 1n, leaseId: '1' }]
+  const joining = { queue, lock: lockHeldFor('n'), records: records({ n: {} }) }
+  const render = (clusterView: ClusterView): string | undefined => renderSections(clusterView, policy).admission
+  t.match(render(view([...threeVoters, unstarted('n', { observedForMs: 0 })], joining)), /about \d+ s remaining/)
+  t.match(render(view(threeVoters, { queue })), 'waiting for its next request')
+  t.match(render(view(threeVoters, { queue, pause: { user: '', reason: '', since: '' } })), 'no estimate')
+})
+
 t.test('a join shows that its member is gone', async t => {
   const history = { records: records({ m3: { promotedAt: '' } }) }
   t.match(renderSections(view([m1, m2], history), policy).joins, 'promoted to voter; no longer a member')
