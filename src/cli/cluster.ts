@@ -15,6 +15,8 @@ import { CHECK_JOURNALS, QUORUM_RUNBOOK } from '../k0s/runbooks.ts'
 import { isGuardInstalled, readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CallOptions, Store } from '../lib/etcd.ts'
+import type { MemberDir } from '../member/state/directory.ts'
+import { readMemberFile } from '../member/state/member-file.ts'
 import { isLinkLost, LOST_LINK_HINT } from '../platforms/systemd/packages.ts'
 import { findBindingBlocker } from '../server/binding.ts'
 import type { LocalNode } from './node.ts'
@@ -37,12 +39,13 @@ export type ClusterAccess = Omit<Cluster, 'views' | 'policy'>
  *   etcd has the local member's client port, or is the only one that responds at the server's endpoints
  */
 export async function withClusterAccess<T> (
-  { dataDir, node, explicitAccess, expected }: Target, action: (access: ClusterAccess) => Promise<T>
+  { dataDir, node, explicitAccess, expected, reservedDir }: Target, action: (access: ClusterAccess) => Promise<T>
 ): Promise<T> {
   const server = node?.server
   const access = explicitAccess ?? node?.etcd
   if (access === undefined) {
     await requireK0sUp()
+    if (reservedDir !== undefined) await rejectFormerMember(reservedDir)
     const remediation = await suggestSetup(dataDir)
     throw new LockkeeperError(`cannot locate etcd: no server or member found in ${dataDir}`, { hint: remediation })
   }
@@ -81,6 +84,17 @@ async function requireK0sUp (): Promise<void> {
   const { diagnoseK0s } = await import('../guard/diagnosis.ts')
   const finding = await diagnoseK0s()
   if (finding !== undefined) throw new LockkeeperError(`cannot locate etcd: ${finding.message} ${finding.remediation}`)
+}
+
+/** @throws LockkeeperError if the directory's member is no longer in its cluster */
+async function rejectFormerMember (memberDir: MemberDir): Promise<void> {
+  const member = await readMemberFile(memberDir).catch(() => undefined)
+  if (member?.phase !== 'left') return
+  throw new LockkeeperError(`cannot locate etcd: ${member.node} left its cluster or was removed from it`, {
+    code: 'MemberRemoved',
+    hint: 'Run this command on a node of the cluster',
+    runbook: '"A member was fenced or removed" in docs/runbooks.md'
+  })
 }
 
 /** Returns the remedy for a host on which no server has run. */

@@ -50,6 +50,7 @@ t.test('README quick start: a second voter joins, restarts with the same member 
   t.same(await listKeys(), [], 'the host erases its keys, because the other node has the CA keys')
   t.equal(await restarted.exited, 0, 'the joiner exits when its member leaves')
   t.match(await lockkeeper('doctor', dataDirFlag), { code: 1, stdout: '[MemberRemoved]' })
+  t.match(await lockkeeper('status', dataDirFlag), { code: 1, stderr: 'm2 left its cluster' })
   t.same((await listMembers(server, viewerToken)).map(({ name }) => name), ['lockkeeper'])
   t.match(await runJoin(dataDirFlag), { code: 2, errorCode: 'MemberRemoved', stderr: '--move-aside' })
 })
