@@ -158,9 +158,10 @@ async function tryRecord (target: Target, record: ClientRecord): Promise<boolean
   return result.ok
 }
 
-function formatBundle ({ name, expiresAt, endpoints, ca, cert, key, env }: ClientBundle): string {
+function formatBundle ({ name, expiresAt, endpoints, ca, cert, key, env, hasCaChanged }: ClientBundle): string {
+  const restartNote = hasCaChanged ? '\nca.crt has changed, so restart the client once it has these files.' : ''
   return `Issued a certificate for ${name}. It expires on ${formatExpiry(expiresAt)}, and is not renewed automatically.
-For renewal, and for endpoints that outlive the members, see docs/clients.md.
+For renewal, and for endpoints that outlive the members, see docs/clients.md.${restartNote}
 
 For etcdctl:
   . ${quoteShellArg(env)}

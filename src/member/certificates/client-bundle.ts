@@ -44,6 +44,8 @@ export interface ClientBundle {
   readonly cert: string
   readonly key: string
   readonly env: string
+  /** True if the directory had another `ca.crt`. Clients load that file only when they start. */
+  readonly hasCaChanged: boolean
 }
 
 /**
@@ -84,7 +86,7 @@ export async function writeClientBundle (directory: string, spec: ClientBundleSp
   if (spec.hasExplicitEndpoints === true) lines.unshift(EXPLICIT_COMMENT)
   await writePublic(env, lines.join(''))
   const expiresAt = new Date(readValidity(issued.cert).notAfterMs).toISOString()
-  return { name, expiresAt, endpoints, ca: caFile, cert, key, env }
+  return { name, expiresAt, endpoints, ca: caFile, cert, key, env, hasCaChanged: oldCa !== trustBundle }
 }
 
 /**

@@ -50,10 +50,12 @@ t.test('any endpoints that the command accepts read back unchanged, both in Lock
 
 t.test('renews a client after its CA was renewed', async t => {
   const directory = t.testdir()
-  await writeClientBundle(directory, spec)
+  t.equal((await writeClientBundle(directory, spec)).hasCaChanged, false)
   const trustBundle = await reissueCa(spec.ca)
-  const { ca } = await writeClientBundle(directory, { ...spec, trustBundle })
+  const { ca, hasCaChanged } = await writeClientBundle(directory, { ...spec, trustBundle })
   t.equal(readFileSync(ca, 'utf8'), trustBundle)
+  t.equal(hasCaChanged, true)
+  t.equal((await writeClientBundle(directory, { ...spec, trustBundle })).hasCaChanged, false)
 })
 
 t.test('renews the same client, but overwrites neither another client nor another CA', async t => {
