@@ -81,8 +81,8 @@ function hasLostWal (memberDir: MemberDir, member: AdmittedMember): boolean {
 function dataLossFinding ({ node, memberId }: AdmittedMember, { memberDir, remedies }: Platform): Finding {
   return createFinding('MemberMissing',
     `${node} cannot start with its data, because ${memberDir.findEtcdDir()} has no write-ahead log.`,
-    `If its disk is not mounted, mount it. Otherwise, if the other members have quorum, ${remedies.replace(memberId)}. ` +
-    `If the quorum is permanently lost, ${remedies.recoverQuorum}.`)
+    'If its disk is not mounted, mount it. Otherwise, if the other members have quorum, ' +
+    `${remedies.replace(memberId)}. If the quorum is permanently lost, ${remedies.recoverQuorum}.`)
 }
 
 /** Probes the peer ports, which respond even without quorum. Never rejects. */

@@ -140,9 +140,10 @@ function catchUpPercent (view: ClusterView, { id, role }: MemberSummary): number
 function renderAdmission (view: ClusterView, { blocker, lock, queue, replacements }: AdmissionStatus): string {
   const isBlocked = blocker !== null && blocker.reason !== 'JoinInProgress'
   const cause = isBlocked ? html`<p class="blocker"><b>Blocked:</b> !${renderMessage(blocker.detail)}.</p>` : ''
+  const withoutEstimate = blocker === null ? 'waiting for its next request' : 'no estimate'
   return html`!${cause}!${renderCurrentJoin(view, lock)}
 <h3 class="queue">Queue</h3>
-!${renderQueue(queue, blocker === null ? 'waiting for its next request' : 'no estimate')}!${renderReplacements(replacements)}`
+!${renderQueue(queue, withoutEstimate)}!${renderReplacements(replacements)}`
 }
 
 function renderReplacements (replacements: AdmissionStatus['replacements']): string {

@@ -1,4 +1,4 @@
-/** Renders text that others chose, in any script, so that it is legible and cannot hide or reorder what is around it. */
+/** Renders text that others chose, in any script, so that it is legible and cannot reorder what is around it. */
 import { html } from 'ghtml'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { sanitize } from '../lib/sanitize.ts'

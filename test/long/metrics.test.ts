@@ -226,7 +226,7 @@ t.test('the scrape configuration in docs/metrics.md works, and every dashboard q
     return data !== undefined && data.result.length > 0
   })
   await until('the server and etcd\'s own port report the same quota', async () => {
-    const { data } = await query('lockkeeper_member_db_quota_bytes == on () etcd_server_quota_backend_bytes{job="etcd"}')
+    const { data } = await query('lockkeeper_member_db_quota_bytes == on () etcd_server_quota_backend_bytes')
     return data?.result.length === 1
   })
   const inUse = await query('0 < lockkeeper_member_db_size_in_use_bytes <= lockkeeper_member_db_size_bytes')

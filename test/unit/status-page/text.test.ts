@@ -37,6 +37,7 @@ t.test('each right-to-left value has its own direction, wherever it is shown', a
 })
 
 t.test('a value can neither end its isolation, nor contain markup', async t => {
-  const { summary } = renderSections(view([voter('m1')], { pause: { user: 'me', reason: 'م\u2069<b>', since: '' } }), policy)
+  const pause = { user: 'me', reason: 'م\u2069<b>', since: '' }
+  const { summary } = renderSections(view([voter('m1')], { pause }), policy)
   t.match(summary, /<bdi>م\\u2069&#60;b&#62;<\/bdi>/)
 })

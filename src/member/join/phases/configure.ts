@@ -77,13 +77,13 @@ async function chooseMetricsUrls (
 
 /** etcd exits if it cannot bind its metrics port, so the member starts without one instead, and warns. */
 async function canServeMetrics (
-  { etcdEnvFile, onEvent }: JoinContext, state: AdmittedMember, config: MemberConfig, urls: readonly string[]
+  { onEvent }: JoinContext, state: AdmittedMember, config: MemberConfig, urls: readonly string[]
 ): Promise<boolean> {
   const blocker = await findMetricsBlocker(config, urls)
   if (blocker === undefined) return true
   // A service's configuration can be written again while its etcd runs, and has the port itself.
   const hasSamePort = state.runningFlags?.[METRICS_PORT_SETTING] === String(urlPort(urls[0] ?? ''))
-  if (etcdEnvFile !== undefined && hasSamePort && await isListening(toLocalPeerUrl(state))) return true
+  if (hasSamePort && await isListening(toLocalPeerUrl(state))) return true
   const message = `starting etcd without its metrics port: ${blocker}. Free the port, or change the setting ` +
     `${METRICS_PORT_SETTING}, and then restart this member`
   onEvent({ kind: 'warning', code: 'OptionIgnored', message })

@@ -159,7 +159,8 @@ t.test('starts without a metrics port that it cannot have, also with the last fl
   t.ok(lastGood.has(METRICS_FLAG))
   await occupy(t, port)
   t.notOk((await start('--snapshot-count=10k')).has(METRICS_FLAG))
-  t.match(events.findLast(({ kind }) => kind === 'warning'), { code: 'OptionIgnored', message: `port ${port} is in use` })
+  const warning = events.findLast(({ kind }) => kind === 'warning')
+  t.match(warning, { code: 'OptionIgnored', message: `port ${port} is in use` })
   t.equal((await readMemberFile(memberDir))?.runningFlags?.[METRICS_PORT], 'off')
 
   await fail()
