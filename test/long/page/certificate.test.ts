@@ -1,5 +1,7 @@
 /** Follows the status page through a rotation of the CAs, in a browser that verifies certificates. */
 import { X509Certificate } from 'node:crypto'
+import { once } from 'node:events'
+import { connect } from 'node:tls'
 import type { Page } from 'playwright-core'
 import t from 'tap'
 import { launchBrowser } from '../../support/browser.ts'
@@ -44,6 +46,18 @@ async function acceptCertificate (tab: Page): Promise<string> {
   return new X509Certificate(details.slice(details.indexOf('-----BEGIN'))).fingerprint256
 }
 
+/** Reports whether the server presents its certificate without the cross-certificate of a rotation. */
+async function presentsOnlyLeaf (link: string): Promise<boolean> {
+  const { hostname, port } = new URL(link)
+  const socket = connect({ host: hostname, port: Number(port), rejectUnauthorized: false })
+  try {
+    await once(socket, 'secureConnect')
+    return !('issuerCertificate' in socket.getPeerCertificate(true))
+  } finally {
+    socket.destroy()
+  }
+}
+
 const first = await requestSignIn('lockkeeper status --open')
 
 await t.test('the first visit has a warning, with the fingerprint that `status --open` prints', async t => {
@@ -69,8 +83,17 @@ await t.test('after `rotate-ca start`, the page\'s advice makes it live again', 
 })
 
 await t.test('after `rotate-ca finish`, a new link signs in, and the first member is no join', async t => {
+  // The server restarts twice. In between, it still has the chain that the browser has accepted.
+  await page.context().setOffline(true)
   await mustRun('lockkeeper cert rotate-ca finish --yes')
+  await until('the server has its final chain', async () => presentsOnlyLeaf(first.link))
+  await page.context().setOffline(false)
+  await waitForPage(page, { state: 'stale', summary: /does not respond.*certificate.*reload this page/s })
+
+  const { link, fingerprint } = await requestSignIn('lockkeeper status --open')
+  await t.rejects(page.reload(), CERTIFICATE_ERROR)
+  t.equal(await acceptCertificate(page), fingerprint)
   await waitForPage(page, { state: 'signed-out', notice: /revoked/ })
-  await submitToken(page, (await requestSignIn('lockkeeper status --open')).link)
+  await submitToken(page, link)
   t.match((await waitForPage(page, LIVE)).text, 'No joins yet')
 })
