@@ -39,7 +39,7 @@ export function diagnoseDisk (
   if (freeBytes < WAL_RESERVE_BYTES) {
     const remediation = copies.length > 0
       ? 'A defragmentation has left a copy of the database there. Unless it is still running, run ' +
-        `\`rm ${copies.map(quoteShellArg).join(' ')}\`.`
+      `\`rm ${copies.map(quoteShellArg).join(' ')}\`.`
       : `Free up at least ${formatSize(WAL_RESERVE_BYTES)}, or enlarge the disk. Do not delete etcd's own files.`
     findings.push(createFinding(
       'DiskSpaceLow',

@@ -21,6 +21,7 @@ import { knowsLease, queryLease } from './lease.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
 import { toQuotaBytes } from './metrics.ts'
+import type { EtcdMetrics } from './metrics.ts'
 import { timePeerPort } from './peer-timing.ts'
 import type { PeerPortTiming } from './peer-timing.ts'
 import type { StatusReply } from './status.ts'
@@ -28,12 +29,12 @@ import { describeVersion, withHiddenVersions } from './versions.ts'
 
 /** What a member returned on its client and peer ports. */
 interface MemberResponses extends ClientPortResponse, PeerPortTiming,
-  Pick<Probe, 'counters' | 'descriptors' | 'isClientPortClosed' | 'isUnreachableLocally' | 'resolvesToLoopback'> {
+  Pick<Probe, 'isClientPortClosed' | 'isUnreachableLocally' | 'resolvesToLoopback'> {
   readonly member: Member
   readonly peerPorts: readonly PeerResponses[]
   readonly lease: EtcdHttpResult
-  /** From the member's metrics. Status has the quota only since etcd 3.6. */
-  readonly quotaBytes: number | undefined
+  /** They may be several seconds old. */
+  readonly metrics: EtcdMetrics | undefined
 }
 
 /** What one peer URL returned. */
@@ -91,18 +92,10 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     const isClosed = rejectsThisHost && await isClientPortClosed(clients, member, clientPort.response, timeoutMs)
     const clientResponse = await (hasPeerEvidence && !mustWait ? clientPort.prompt() : clientPort.response)
     // The counters matter most for a member that is too slow to return its Status.
-    const { counters, descriptors, quotaBytes } = await clients.cachedMetrics(member, 0) ?? {}
+    const metrics = await clients.cachedMetrics(member, 0)
     const resolvesToLoopback = timing.hasDialFailed === true && await hasLoopbackName(primaryPeerUrl(member))
     const responses = {
-      member,
-      peerPorts,
-      counters,
-      descriptors,
-      quotaBytes,
-      isClientPortClosed: isClosed,
-      resolvesToLoopback,
-      ...timing,
-      ...clientResponse
+      member, peerPorts, metrics, isClientPortClosed: isClosed, resolvesToLoopback, ...timing, ...clientResponse
     }
     if (clientResponse.status === undefined) return { ...responses, lease: hasPeerEvidence ? await lease : undefined }
     const isPortMissing = timing.hasDialFailed === true && !peerPorts.some(port => port.mayListenOnLoopback)
@@ -230,7 +223,7 @@ function isServingAlone (
 }
 
 function parseResponses (responses: MemberResponses, clusterId: string, canVerify: boolean): Probe {
-  const { member, status, connectedPeers, disconnectedPeers, counters, peerPorts, peerFailure, responseMs } = responses
+  const { member, status, connectedPeers, disconnectedPeers, metrics, peerPorts, peerFailure, responseMs } = responses
   const clientUrls = status === undefined ? [] : member.clientUrls.slice(0, MAX_URLS_PER_MEMBER).map(normalizePeerUrl)
   const probes = peerPorts.map((port): PeerProbe => {
     const probe = toPeerProbe(port, clusterId, canVerify)
@@ -249,7 +242,7 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
     peerFailure,
     responseMs,
     roundTripMs: peerPorts[0]?.roundTripMs,
-    status: status && toStatus(status, responses.quotaBytes),
+    status: status && toStatus(status, metrics),
     isClientPortClosed: responses.isClientPortClosed,
     isUnreachableLocally: responses.isUnreachableLocally,
     resolvesToLoopback: responses.resolvesToLoopback,
@@ -257,8 +250,8 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
     // The metric came with learners, in etcd 3.4.
     connectedPeers: release.supportsLearners === false ? undefined : connectedPeers,
     disconnectedPeers,
-    counters,
-    descriptors: responses.descriptors
+    counters: metrics?.counters,
+    descriptors: metrics?.descriptors
   }
 }
 
@@ -295,14 +288,15 @@ function parseVersionResponse (response: EtcdHttpResult, canVerify: boolean): Pe
   }
 }
 
-function toStatus (reply: StatusReply, metricsQuotaBytes: number | undefined): MemberStatus {
+function toStatus (reply: StatusReply, metrics: EtcdMetrics | undefined): MemberStatus {
   // The applied index came with learners. Without it, every member would appear to be stalled.
   const hasAppliedIndex = supportsLearners(reply.version) !== false
   return {
     dbSizeBytes: Number(reply.dbSize),
     // An etcd without this field appears to report 0.
     dbSizeInUseBytes: Number(reply.dbSizeInUse) || undefined,
-    quotaBytes: toQuotaBytes(reply.dbSizeQuota) ?? metricsQuotaBytes,
+    // Status has the quota only since etcd 3.6.
+    quotaBytes: toQuotaBytes(reply.dbSizeQuota) ?? metrics?.quotaBytes,
     leader: reply.leader === '0' ? undefined : memberId(reply.leader),
     raftIndex: BigInt(reply.raftIndex),
     raftAppliedIndex: BigInt(hasAppliedIndex ? reply.raftAppliedIndex : reply.raftIndex),
