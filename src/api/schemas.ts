@@ -123,7 +123,8 @@ export type JoinResponse = Static<typeof JoinResponse>
 
 const EstimatedWait = Type.Integer({
   description: 'The expected time until admission, in seconds. Unknown if admission is blocked, if the current join ' +
-    'is overdue, or if the cluster will be full first. To schedule a retry, use Retry-After instead'
+    'is overdue, if the cluster will be full first, or if only the joiner\'s next request is missing. To schedule a ' +
+    'retry, use Retry-After instead'
 })
 
 export const QueuePosition = Type.Object({
@@ -266,6 +267,8 @@ export const MemberSummary = Type.Object({
   leader: Type.Boolean(),
   version: nullable(Text),
   dbSize: nullable(Type.Integer({ description: 'The database size in bytes' })),
+  dbSizeInUse: nullable(Type.Integer({ description: 'The part of `dbSize` that a defragmentation would keep' })),
+  dbSizeQuota: nullable(Type.Integer({ description: 'The quota for `dbSize`. Null if it is unknown or disabled' })),
   raftLag: nullable(Type.Integer({ description: 'The number of log entries by which the member trails the leader' })),
   certificateExpiresAt: nullable(Type.String({ description: 'When the peer certificate expires, in RFC 3339 format' }))
 }, { title: 'Member', description: 'A member and its health' })

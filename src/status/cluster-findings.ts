@@ -7,6 +7,8 @@ import { formatExpiry } from '../lib/duration.ts'
 import { REASONS } from '../lib/reasons.ts'
 import { isRenewalOverdue } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
+import { diagnoseDatabases } from './database.ts'
+import { diagnoseMemberDescriptors } from './descriptors.ts'
 import { createFinding } from './findings.ts'
 import type { Finding } from './findings.ts'
 import { diagnoseJoins } from './join-findings.ts'
@@ -41,6 +43,8 @@ export function collectFindings (
   // The voters come first, because most other remedies refuse to run while one is missing.
   const findings = [...diagnoseVoters(view, policy, nowMs, adviseOnAbsence), ...diagnoseAlarms(view)]
   findings.push(
+    ...diagnoseDatabases(view),
+    ...diagnoseMemberDescriptors(view),
     ...diagnoseEtcdVersion(view),
     ...diagnoseUnsafePeerUrl(view),
     ...slowdowns.map(slowdown => diagnoseSlowdown(view, slowdown)),

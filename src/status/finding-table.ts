@@ -38,6 +38,13 @@ export const FINDINGS = {
     meaning: 'etcd\'s disk on this host has fewer than 1000 free inodes.',
     remediation: 'Delete unneeded files on that disk, but not etcd\'s own.'
   },
+  FileDescriptorsLow: {
+    severity: 'warning',
+    exception: 'once it may have none left for clients',
+    meaning: 'An etcd has used 80% of the file descriptors that clients can have.',
+    remediation: 'On its host, find the client with the most connections in `ss -tn`, and restart it. If they are ' +
+      'all needed, raise etcd\'s limit (`LimitNOFILE=` under systemd), and restart the member.'
+  },
   AddressMissing: { severity: 'error', meaning: 'This host does not have the IP address of its member\'s peer URL.' },
   InboundBlocked: {
     severity: 'error',
@@ -82,9 +89,7 @@ export const FINDINGS = {
   AlarmActive: { severity: 'error', meaning: 'etcd has a NOSPACE or CORRUPT alarm.' },
   QuotaAlmostFull: {
     severity: 'error',
-    meaning: 'A database uses 80% of its quota.',
-    remediation: 'Run `lockkeeper defrag`, with `--compact` to discard history, or raise etcd\'s ' +
-      '`--quota-backend-bytes`. The cluster rejects writes once the quota is reached.'
+    meaning: 'A database uses [80% of its quota](runbooks.md#the-database-is-full-nospace).'
   },
   SplitBrain: {
     severity: 'error',

@@ -46,6 +46,8 @@ export function reportMember (view: ClusterView, member: ObservedMember): Member
     leader: member.id === view.leader,
     version: member.version ?? null,
     dbSize: status?.dbSizeBytes ?? null,
+    dbSizeInUse: status?.dbSizeInUseBytes ?? null,
+    dbSizeQuota: status?.quotaBytes === Infinity ? null : status?.quotaBytes ?? null,
     raftLag: status === undefined || leader === undefined
       ? null
       : Math.max(0, Number(leader.raftIndex - status.raftAppliedIndex)),
@@ -90,6 +92,8 @@ export function reportAdmission (
   const nowMs = Date.now()
   const { start, catchUp } = medianPhasesMs(view)
   const stabilizationMs = remainingStabilizationMs(view, nowMs)
+  // A joiner with an open request would have the lock by now. Those in the queue are asleep, or have given up.
+  const isIdle = blocker === undefined && stabilizationMs === 0
   return {
     lock: lock === undefined ? null : {
       node: lock.node,
@@ -105,7 +109,7 @@ export function reportAdmission (
       peerAddress,
       replica,
       since,
-      estimatedWaitSeconds: estimateWaitSeconds(view, policy, position, nowMs) ?? null
+      estimatedWaitSeconds: isIdle ? null : estimateWaitSeconds(view, policy, position, nowMs) ?? null
     })),
     replacements: reportReplacements(view),
     cleanups: reportCleanups(view, policy),

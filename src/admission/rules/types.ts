@@ -5,7 +5,9 @@ import type { ReasonCode, RetryableReason } from '../../lib/reasons.ts'
 /** A member's Status response. Its `member_id` was verified, because a client URL may point to another member. */
 export interface MemberStatus {
   readonly dbSizeBytes: number
-  /** Infinity if the member has no quota. Undefined before etcd 3.6. */
+  /** The size without free pages, which is about what a defragmentation leaves. */
+  readonly dbSizeInUseBytes?: number | undefined
+  /** Infinity if the member has no quota. Before etcd 3.6, it is known only if the member's metrics can be read. */
   readonly quotaBytes?: number | undefined
   /** Undefined if the member has no leader. */
   readonly leader: MemberId | undefined
@@ -50,6 +52,13 @@ export interface PerformanceCounters {
   readonly leaderChanges: number
 }
 
+/** The file descriptors of an etcd process. */
+export interface FileDescriptors {
+  readonly open: number
+  /** The soft limit (RLIMIT_NOFILE). */
+  readonly limit: number
+}
+
 /** The result of probing one member once. */
 export interface Probe {
   /** Undefined if no client URL returned a Status response from this member. */
@@ -77,6 +86,8 @@ export interface Probe {
   readonly disconnectedPeers?: readonly MemberId[] | undefined
   /** From the member's cached metrics, so they may be several seconds older than the probe. */
   readonly counters?: PerformanceCounters | undefined
+  /** From the same metrics. */
+  readonly descriptors?: FileDescriptors | undefined
   /** The member's etcd version, if known. */
   readonly version?: string | undefined
   /** Whether the member's etcd version has learners. Undefined if neither its own version nor a voter's shows that. */

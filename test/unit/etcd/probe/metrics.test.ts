@@ -13,6 +13,7 @@ t.test('extracts member state from the Prometheus text format', async t => {
     'etcd_server_slow_apply_total 0',
     'etcd_debugging_mvcc_current_revision 42',
     'etcd_mvcc_db_total_size_in_bytes 20480',
+    'etcd_mvcc_db_total_size_in_use_in_bytes 16384',
     'etcd_network_active_peers{Local="ffffffffffffffff",Remote="a"} 1',
     'etcd_network_active_peers{Local="ffffffffffffffff",Remote="b"} 0',
     // A new member counts a peer twice if it has also sent to it before it applied its addition.
@@ -26,7 +27,9 @@ t.test('extracts member state from the Prometheus text format', async t => {
     'etcd_server_proposals_committed_total 1.234567e+06',
     'etcd_server_quota_backend_bytes 2.147483648e+09',
     'etcd_server_version{server_version="3.5.16"} 1',
-    'go_goroutines 120'
+    'go_goroutines 120',
+    'process_max_fds 1.048576e+06',
+    'process_open_fds 42'
   ].join('\n')
   t.strictSame(parseMetrics(text), {
     memberId: '18446744073709551615',
@@ -35,10 +38,12 @@ t.test('extracts member state from the Prometheus text format', async t => {
     isLeader: true,
     isLearner: false,
     dbSizeBytes: 20_480,
+    dbSizeInUseBytes: 16_384,
     quotaBytes: 2 ** 31,
     committedIndex: 1_234_567,
     appliedIndex: 1_234_566,
     revision: 42,
+    descriptors: { open: 42, limit: 1_048_576 },
     connectedPeers: ['10', '12'],
     disconnectedPeers: ['11'],
     receivedBytes: new Map([['10', 1_500_000]]),
