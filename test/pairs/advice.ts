@@ -1,6 +1,7 @@
 /** How an operator carries out what a refusal or `doctor` says. The first entry that fits is followed. */
 import { formatEtcdctl, listMembers } from '../audit/etcdctl.ts'
 import { SHARED_DIR } from './host.ts'
+import { NotApplicable } from './operator.ts'
 import type { Advice, Advised } from './operator.ts'
 import { finishRotation, restartMembers, ROTATION_FILE } from './procedures.ts'
 import type { Site } from './site.ts'
@@ -42,6 +43,10 @@ export const ADVICE: readonly Advice[] = [
     pattern: /Copy pki\/ca.key from the member's directory on ([\d.]*\d)/,
     follow: copyCaKey,
     add: () => `--ca-key=${OTHER_CA_KEY}`
+  },
+  {
+    pattern: /To replace that cluster, restore on one of its nodes/,
+    follow: () => Promise.reject(new NotApplicable('no other host can replace this cluster'))
   },
   { pattern: /Pass its token with --token-file/, add: () => `--token-file=${ROTATION_FILE}` },
   {

@@ -43,7 +43,7 @@ interface Followed {
   readonly replacesCommand: boolean
 }
 
-/** Ends a cell whose operation makes no sense in its state. The audit still follows. */
+/** Ends a cell whose operation makes no sense in its state. */
 export class NotApplicable extends Error {}
 
 export class Operator {
@@ -138,11 +138,13 @@ export class Operator {
     throw new Error(`${host.name} cannot join, and \`doctor\` gives no advice that works`)
   }
 
-  /** Joins a host again, once its member has exited with that advice. */
+  /** Joins a host again, once its member gives that advice. One that cannot be fenced does so while it runs. */
   async rejoin (host: Host): Promise<void> {
     // A member without a server learns of a fence when it starts.
     if (host.isRunning && !hasCaKeys(host)) await this.restart(host)
-    await until(`${host.name} has exited`, () => !host.isRunning)
+    const hasAdvice = (): boolean => host.service?.findLine('To join as a new member') !== undefined
+    await until(`${host.name} has exited, or says how to rejoin`, () => !host.isRunning || hasAdvice())
+    await host.service?.stop('SIGTERM')
     const output = host.service?.output() ?? ''
     const option = /--move-aside \w+/.exec(output)?.[0]
     if (option !== undefined) return this.join(host, { options: option })
