@@ -84,7 +84,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
   })
 }
 
-/** Returns undefined if another application has responded, or nobody has: in HTTP/2, a disconnect finishes a reply. */
+/** Returns undefined if another application has responded, or none has: in HTTP/2, a disconnect finishes a reply. */
 function findOutcome ({ joinProblem }: FastifyRequest, { raw, statusCode }: FastifyReply): string | undefined {
   if (joinProblem !== undefined) return joinProblem.reason
   return raw.writableEnded && statusCode === 200 ? 'admitted' : undefined

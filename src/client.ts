@@ -45,7 +45,7 @@ export interface MembershipOptions {
   readonly certDir?: string | undefined
   /**
    * Stores the CA keys and `sa.key` in `dataDir`, if the token grants them, as `lockkeeper join` does. The member then
-   * renews its certificates without a server, and whoever reads its files or backups can issue any. Defaults to false.
+   * renews its certificates without a server, and any reader of its files or backups can issue any. Defaults to false.
    */
   readonly keepCaKeys?: boolean | undefined
   /** More flags for etcd. Pass them here, so that they are checked against the cluster's. */
