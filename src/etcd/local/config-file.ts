@@ -1,12 +1,13 @@
 /** Translates etcd's YAML configuration into flags (`configYAML.configFromFile`, 3.4 to 3.7). */
 import { parseAllDocuments, Scalar, visit } from 'yaml'
-import { CLIENT_ALLOWED_CN } from '../access-flags.ts'
+import { CLIENT_ALLOWED_CN, completeAccessFlags, pickAccessFlags } from '../access-flags.ts'
+import type { AccessFlags } from '../access-flags.ts'
 import type { EtcdFlags } from '../flags.ts'
 
-const SECTIONS = ['client-transport-security', 'peer-transport-security'] as const
+/** The flag for each key of a TLS section, on the client port and on the peer port. */
+type SectionKeys = Readonly<Record<string, readonly [client: string, peer: string]>>
 
-/** The flag for each key of those sections, on the client port and on the peer port. */
-const TLS_KEYS: Readonly<Record<string, readonly [client: string, peer: string]>> = {
+const TRANSPORT_KEYS: SectionKeys = {
   'cert-file': ['cert-file', 'peer-cert-file'],
   'key-file': ['key-file', 'peer-key-file'],
   'client-cert-file': ['client-cert-file', 'peer-client-cert-file'],
@@ -18,8 +19,24 @@ const TLS_KEYS: Readonly<Record<string, readonly [client: string, peer: string]>
   'allowed-cn': [CLIENT_ALLOWED_CN, 'peer-cert-allowed-cn']
 }
 
-/** etcd silently ignores these at the top level. The file has no way to set a revocation list. */
-const IGNORED_KEYS = [...Object.values(TLS_KEYS).flat(), 'client-crl-file', 'peer-crl-file']
+/** A field of etcd's `Config` that has no JSON name can be set by its Go name, as in `ClientTLSInfo: {CRLFile: …}`. */
+const TLS_INFO_KEYS: SectionKeys = { crlfile: ['client-crl-file', 'peer-crl-file'] }
+
+const [CLIENT, PEER] = [0, 1] as const
+const SECTIONS = [
+  { name: 'client-transport-security', keys: TRANSPORT_KEYS, port: CLIENT },
+  { name: 'peer-transport-security', keys: TRANSPORT_KEYS, port: PEER },
+  { name: 'clienttlsinfo', keys: TLS_INFO_KEYS, port: CLIENT },
+  { name: 'peertlsinfo', keys: TLS_INFO_KEYS, port: PEER }
+]
+
+/** It only relaxes a check, so a member without it admits no caller that the others reject. */
+const SKIP_SAN_KEY = 'skip-client-san-verification'
+/** The other Go names that decide who can use a member. Their values are Go structures, which are not translated. */
+const GO_ACCESS_KEYS = ['listenclienturls', 'listenclienthttpurls', 'listenpeerurls', 'hostwhitelist']
+
+/** etcd silently ignores these at the top level. */
+const IGNORED_KEYS = Object.values({ ...TRANSPORT_KEYS, ...TLS_INFO_KEYS }).flat()
 
 const STRING_TAG = 'tag:yaml.org,2002:str'
 
@@ -30,14 +47,38 @@ type Mapping = Readonly<Record<string, unknown>>
  * @throws Error if the text is not a YAML mapping
  */
 export function parseConfigFile (text: string): EtcdFlags {
+  return toFlags(parseYaml(text) as Mapping)
+}
+
+/**
+ * Returns the access flags of a configuration file. A key that is not recognized may restrict access in any way, so the
+ * flags that the file does not set are then unknown.
+ * @throws Error if the text is not a YAML mapping
+ */
+export function parseAccessFlags (text: string): AccessFlags {
   const config = parseYaml(text) as Mapping
+  const flags = toFlags(config)
+  if (!hasUnrecognizedKey(config)) return completeAccessFlags(flags)
+  return pickAccessFlags(new Map([...flags].filter(([, value]) => value !== '')))
+}
+
+function hasUnrecognizedKey (config: Mapping): boolean {
+  if (listKeys(config).some(key => GO_ACCESS_KEYS.includes(key))) return true
+  return SECTIONS.some(({ name, keys }) => {
+    return listKeys(config[name]).some(key => !Object.hasOwn(keys, key) && key !== SKIP_SAN_KEY)
+  })
+}
+
+/** Omits the keys without a value, which have no effect. */
+function listKeys (mapping: unknown): string[] {
+  return Object.entries(mapping ?? {}).filter(([, value]) => value !== null).map(([key]) => key)
+}
+
+function toFlags (config: Mapping): EtcdFlags {
   const values = new Map(Object.entries(config).filter(([key]) => !IGNORED_KEYS.includes(key)))
-  for (const [index, sectionName] of SECTIONS.entries()) {
-    const section = config[sectionName] as Mapping | null | undefined
-    for (const [key, flagNames] of Object.entries(TLS_KEYS)) {
-      const name = flagNames[index]
-      if (name !== undefined) values.set(name, section?.[key])
-    }
+  for (const { name, keys, port } of SECTIONS) {
+    const section = config[name] as Mapping | null | undefined
+    for (const [key, flagNames] of Object.entries(keys)) values.set(flagNames[port], section?.[key])
   }
   // A list becomes comma-separated, as on the command line.
   return new Map([...values].filter(([, value]) => isFlagValue(value)).map(([name, value]) => [name, String(value)]))

@@ -5,6 +5,7 @@ import { readFlagReports, reportFlags } from '../../admission/state/stored-setti
 import { hexId, isPending } from '../../lib/etcd.ts'
 import type { EtcdResult, Store } from '../../lib/etcd.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
+import { ACCESS_FLAGS } from '../access-flags.ts'
 import type { AccessFlags } from '../access-flags.ts'
 import { RECORDED_AT_FIELD } from '../flag-sources.ts'
 import { observeAccess } from '../probe/access.ts'
@@ -32,12 +33,14 @@ export async function listMissingRecords (
   return records
 }
 
-/** Adds a record to its member's flag report. Idempotent. */
+/** Replaces the access flags in a member's flag report, so that one that has become unknown is dropped. Idempotent. */
 export async function storeRecord (
   store: Store, { members }: ClusterView, { member, flags }: FlagRecord
 ): Promise<EtcdResult<unknown>> {
   const memberId = hexId(member.id)
   const reports = await readFlagReports(store, [memberId])
   if (!reports.ok) return reports
-  return reportFlags(store, memberId, { ...reports.value.get(memberId), ...flags }, members.map(({ id }) => hexId(id)))
+  const otherFlags = Object.entries(reports.value.get(memberId) ?? {}).filter(([name]) => !ACCESS_FLAGS.has(name))
+  const report = { ...Object.fromEntries(otherFlags), ...flags }
+  return reportFlags(store, memberId, report, members.map(({ id }) => hexId(id)))
 }

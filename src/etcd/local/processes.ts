@@ -13,7 +13,7 @@ import type { MemberId } from '../../lib/etcd.ts'
 import { withIdentity } from '../../lib/privileges.ts'
 import type { UserIdentity } from '../../lib/privileges.ts'
 import { readTextFile } from '../../lib/text-file.ts'
-import { parseConfigFile } from './config-file.ts'
+import { parseAccessFlags, parseConfigFile } from './config-file.ts'
 
 /** The service accounts that run etcd in Lockkeeper's systemd units, k0s and distribution packages. */
 const ETCD_ACCOUNTS = ['lockkeeper', 'etcd']
@@ -45,6 +45,8 @@ interface LocalSettings extends Pick<LocalEtcd, 'pid' | 'hasHiddenFlags'> {
   /** In RFC 3339. It precedes the read, so that a restart in between makes a record outdated. */
   readonly readAt: string
 }
+
+type EffectiveFlags = Pick<LocalEtcd, 'flags'> & Pick<LocalSettings, 'accessFlags'>
 
 /** The members that run on this host. */
 export type LocalMembers = ReadonlyMap<MemberId, LocalSettings>
@@ -160,14 +162,15 @@ async function collectSettings (
   const settingsById = new Map<MemberId, LocalSettings>()
   const ambiguousIds: MemberId[] = []
   await forEachProcess(async etcd => {
-    const flags = await readEffectiveFlags(etcd)
-    if (flags === undefined) return
+    const effective = await readEffectiveFlags(etcd)
+    if (effective === undefined) return
+    const { flags, accessFlags } = effective
     const member = findMemberOf(flags, view)
     if (member === undefined) return
     if (settingsById.has(member.id)) ambiguousIds.push(member.id)
     settingsById.set(member.id, {
       settings: selectSettings(flags),
-      accessFlags: completeAccessFlags(flags),
+      accessFlags,
       pid: etcd.pid,
       hasHiddenFlags: etcd.hasHiddenFlags,
       readAt
@@ -182,10 +185,11 @@ async function collectSettings (
  * Returns the flags that are in effect for a process. With a YAML configuration, etcd ignores all other sources.
  * @returns undefined if the configuration cannot be read
  */
-async function readEffectiveFlags ({ flags, configFile }: LocalEtcd): Promise<LocalEtcd['flags'] | undefined> {
-  if (configFile === undefined) return flags
+async function readEffectiveFlags ({ flags, configFile }: LocalEtcd): Promise<EffectiveFlags | undefined> {
+  if (configFile === undefined) return { flags, accessFlags: completeAccessFlags(flags) }
   try {
-    return parseConfigFile(await readRegularFile(configFile))
+    const text = await readRegularFile(configFile)
+    return { flags: parseConfigFile(text), accessFlags: parseAccessFlags(text) }
   } catch {
     return undefined // The file has been moved or edited since etcd started.
   }

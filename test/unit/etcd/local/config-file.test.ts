@@ -1,5 +1,5 @@
 import t from 'tap'
-import { parseConfigFile } from '../../../../src/etcd/local/config-file.ts'
+import { parseAccessFlags, parseConfigFile } from '../../../../src/etcd/local/config-file.ts'
 
 t.test('translates the TLS sections, lists and Booleans of a YAML file into flags', async t => {
   const flags = parseConfigFile(`
@@ -48,4 +48,27 @@ t.test('keeps the allowed names of clients, although etcd has no flag for them',
 
 t.test('reads only the first document, as etcd does', async t => {
   for (const rest of ['', 'name: b\n']) t.equal(parseConfigFile(`name: a\n---\n${rest}`).get('name'), 'a')
+})
+
+t.test('reads the revocation lists that are set by their Go names', async t => {
+  const flags = parseAccessFlags('ClientTLSInfo: { CRLFile: /client.crl }\npeertlsinfo: { crlFile: /peer.crl }')
+  t.has(flags, { 'client-crl-file': '/client.crl', 'peer-crl-file': '/peer.crl', 'peer-cert-allowed-cn': '' })
+})
+
+t.test('an unrecognized TLS key makes the access flags unknown, except for those that the file sets', async t => {
+  const unrecognized = [
+    'ClientTLSInfo: { AllowedCN: app }', 'PeerTLSInfo: { AllowedHostname: a }', 'PeerTLSInfo: { constructor: a }',
+    'client-transport-security: { crl-file: /crl }', 'peer-transport-security: { allowed-hostname: [], new: 0 }',
+    'ListenClientUrls: [{ Scheme: https, Host: "a:1" }]', 'HostWhitelist: { a: {} }'
+  ]
+  for (const text of unrecognized) {
+    t.strictSame(parseAccessFlags(`${text}\ntls-min-version: TLS1.3`), { 'tls-min-version': 'TLS1.3' }, text)
+  }
+  t.strictSame(parseAccessFlags('ClientTLSInfo: { CRLFile: /crl, AllowedCN: app }'), { 'client-crl-file': '/crl' })
+
+  const harmless = [
+    'ClientTLSInfo:', 'client-transport-security: { ca-file: }', 'unrelated: 1',
+    'peer-transport-security: { skip-client-san-verification: true }'
+  ]
+  for (const text of harmless) t.equal(parseAccessFlags(text)['client-crl-file'], '', text)
 })
