@@ -60,8 +60,8 @@ export async function withClusterAccess<T> (
       throw error
     })
   return withEtcd(options, async connection => {
-    const usesServersEndpoints = explicitAccess === undefined && server !== undefined
-    const blocker = usesServersEndpoints ? await findBindingBlocker(connection, dataDir) : undefined
+    const isServerBound = explicitAccess === undefined && server !== undefined && server.k0s === undefined
+    const blocker = isServerBound ? await findBindingBlocker(connection, dataDir) : undefined
     if (blocker !== undefined) throw new LockkeeperError(`cannot use etcd: ${blocker}`, { code: 'EndpointsDisagree' })
     const deps = toAdmissionDeps(connection, WARNINGS_ONLY)
     return action({ ...options, connection, deps, node, server }).finally(() => { reportMismatch(connection) })

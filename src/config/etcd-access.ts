@@ -1,5 +1,6 @@
 /** Connection settings for an existing etcd cluster, and validation of the options that depend on each other. */
 import { UsageError } from '../lib/errors.ts'
+import { isTlsUrl } from '../lib/net.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
 import type { ClusterFlags } from './options.ts'
 
@@ -27,12 +28,12 @@ export function parseEtcdAccess (flags: ClusterFlags): EtcdAccess | undefined {
     if (flag !== undefined) throw new UsageError(`${flag} requires --etcd-endpoints`)
     return undefined
   }
-  const httpsCount = endpoints.filter(url => url.startsWith('https:')).length
-  if (httpsCount !== 0 && httpsCount !== endpoints.length) {
-    throw new UsageError('--etcd-endpoints cannot mix http and https URLs')
+  const [tlsScheme] = endpoints.find(isTlsUrl)?.split(':') ?? []
+  if (tlsScheme !== undefined && !endpoints.every(isTlsUrl)) {
+    throw new UsageError(`--etcd-endpoints cannot mix http and ${tlsScheme} URLs`)
   }
-  if (httpsCount !== 0 && ca === undefined) {
-    throw new UsageError('--etcd-endpoints with https URLs requires --etcd-ca')
+  if (tlsScheme !== undefined && ca === undefined) {
+    throw new UsageError(`--etcd-endpoints with ${tlsScheme} URLs requires --etcd-ca`)
   }
   // Certificates are allowed with http endpoints, because the peer ports or the other client URLs may use TLS.
   return { endpoints, ca, ...pair, username, passwordFile }

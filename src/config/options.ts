@@ -111,7 +111,7 @@ export function clusterOptions (): Option[] {
   return [
     dataDirOption(),
     settingOptions()['external-url'],
-    option('--etcd-endpoints <urls>', 'comma-separated list of etcd client URLs', listOf(etcdEndpoint)),
+    option('--etcd-endpoints <urls>', 'comma-separated list of etcd client URLs or unixs:// sockets', listOf(etcdEndpoint)),
     option('--etcd-ca <file>', 'CA certificate used to verify etcd', path),
     option('--etcd-cert <file>', 'client certificate for etcd', path),
     option('--etcd-key <file>', 'private key for --etcd-cert', path),

@@ -4,7 +4,7 @@ import { resolve } from 'node:path'
 import { InvalidArgumentError } from 'commander'
 import { isPlainUrl, parsePeerUrl } from '../admission/rules/peer-url.ts'
 import { formatDuration, parseDuration } from '../lib/duration.ts'
-import { isWildcard, urlHost } from '../lib/net.ts'
+import { isSocketUrl, isWildcard, parseSocketUrl, urlHost } from '../lib/net.ts'
 
 /** Converts the text of an option to its value, or throws InvalidArgumentError. */
 export type OptionParser<T> = (text: string) => T
@@ -107,8 +107,19 @@ export const peerUrl: OptionParser<string> = text => {
   return parsed.ok ? url : rejectValue(`${parsed.message}.`)
 }
 
-/** Accepts an etcd client URL with an explicit port, and strips a trailing slash. */
+/** Linux has 108 bytes for the path of a Unix socket, including the terminator. */
+const MAX_SOCKET_PATH_LENGTH = 107
+
+function socketEndpoint (text: string): string {
+  const path = parseSocketUrl(text)?.path
+  if (path !== undefined && path.length <= MAX_SOCKET_PATH_LENGTH) return text
+  return rejectValue(`Expected a TLS socket with an absolute path of at most ${MAX_SOCKET_PATH_LENGTH} characters, ` +
+    `such as unixs:///run/etcd/localhost:2379, but got ${text}.`)
+}
+
+/** Accepts an etcd client URL with an explicit port or a TLS socket, and strips a trailing slash. */
 export const etcdEndpoint: OptionParser<string> = text => {
+  if (isSocketUrl(text)) return socketEndpoint(text)
   const isValid = /^https?:\/\/[^/?#@]+:\d+\/?$/.test(text) && isPlainUrl(text) && URL.canParse(text)
   if (!isValid) return rejectValue(`Expected an etcd client URL, such as https://192.0.2.1:2379, but got ${text}.`)
   return text.replace(/\/$/, '')

@@ -2,6 +2,7 @@
 import type { FastifyRequest } from 'fastify'
 import { etcdEndpoint } from '../config/parse.ts'
 import { UsageError } from '../lib/errors.ts'
+import { isTlsUrl } from '../lib/net.ts'
 import { asFunction, asPath, asText, asTexts, OptionReader } from '../lib/option-reader.ts'
 import { asPemSource } from '../pki/pem-option.ts'
 import type { PemSource } from '../pki/pem-option.ts'
@@ -80,10 +81,7 @@ function parseEtcd (given: unknown): EmbeddedEtcd {
 function parseEndpoints (value: unknown): string[] {
   const endpoints = asTexts(value).map(etcdEndpoint)
   if (endpoints.length === 0) throw new TypeError('Expected at least one URL')
-  if (endpoints.some(isHttps) && !endpoints.every(isHttps)) throw new TypeError('Expected http or https, but not both')
+  const mixesSchemes = endpoints.some(isTlsUrl) && !endpoints.every(isTlsUrl)
+  if (mixesSchemes) throw new TypeError('Expected http or https, but not both')
   return endpoints
-}
-
-function isHttps (url: string): boolean {
-  return url.startsWith('https:')
 }

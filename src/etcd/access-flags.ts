@@ -3,7 +3,7 @@
  * listen URLs. A test fails if etcd has such a flag that is missing here.
  */
 import { isText } from '../lib/json.ts'
-import { isWildcard, listHosts } from '../lib/net.ts'
+import { isTlsUrl, isWildcard, listHosts } from '../lib/net.ts'
 import { isTrue } from './flags.ts'
 import type { EtcdFlags } from './flags.ts'
 
@@ -159,9 +159,9 @@ export function parseListenUrls (urls: string): string[] {
   return urls.split(',').map(url => url.trim()).filter(url => /^https?:/.test(url) && URL.canParse(url))
 }
 
-/** Reports whether a port has an HTTPS listener, or its listeners are unknown. */
+/** Reports whether a port has a TLS listener, or its listeners are unknown. */
 export function mayUseTls (flags: AccessFlags, port: Port): boolean {
-  return flags[`listen-${port}-urls`]?.includes('https:') ?? true
+  return flags[`listen-${port}-urls`]?.split(',').some(url => isTlsUrl(url.trim())) ?? true
 }
 
 /** Reports whether a port's TLS needs a client certificate. A trusted CA is enough (`TLSInfo.ServerConfig`). */

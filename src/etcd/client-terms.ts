@@ -1,5 +1,5 @@
 /** The terms on which a cluster serves its clients, derived from what its members were observed to do. */
-import { isLoopback, urlHost } from '../lib/net.ts'
+import { isLoopback, isTlsUrl, urlHost } from '../lib/net.ts'
 
 export type Scheme = 'https' | 'http'
 
@@ -31,7 +31,7 @@ export interface UrlObservation {
 }
 
 export interface MemberObservation {
-  /** The member's HTTP and HTTPS client URLs, including one on loopback at which this host is attached. */
+  /** The member's HTTP and HTTPS client URLs, and the local URL or socket at which this host is attached. */
   readonly urls: readonly UrlObservation[]
   /** The client URLs on which it listens, if its command line shows them. */
   readonly listenUrls?: readonly string[]
@@ -117,7 +117,7 @@ function listSchemes (urls: readonly UrlObservation[]): Scheme[] {
 }
 
 function usesTls ({ url }: UrlObservation): boolean {
-  return url.startsWith('https:')
+  return isTlsUrl(url)
 }
 
 function isOnLoopback ({ url }: UrlObservation): boolean {

@@ -31,7 +31,7 @@ import { createProber } from './probe/prober.ts'
 export type Unbound = 'attached' | 'probe' | 'private'
 
 export interface EtcdOptions extends Credentials {
-  /** One or more client URLs: `http://host:port` or `https://host:port`. */
+  /** One or more client URLs: `http://host:port`, `https://host:port` or `unixs:///path`. */
   readonly endpoints: readonly string[]
   /** Every call to an endpoint in another cluster than this fails, and changes nothing there. */
   readonly expected: ExpectedCluster | Unbound

@@ -1,12 +1,11 @@
 /** Finds out why the local k0s controller does not run. Changes nothing. */
 import { readK0sConfig } from '../k0s/config.ts'
-import { K0S_ETCD_URL } from '../k0s/defaults.ts'
+import { isK0sEtcdListening } from '../k0s/defaults.ts'
 import { findDataPaths, readJoinToken } from '../k0s/launch.ts'
 import type { DataPaths } from '../k0s/launch.ts'
 import { readRunningCommand } from '../k0s/status.ts'
 import { isGuardInstalled, K0S_SERVICE, readK0sUnit } from '../k0s/unit.ts'
 import { waitAtMost } from '../lib/poll.ts'
-import { isListening } from '../member/etcd/urls.ts'
 import { hasWal } from '../member/storage/data-dir.ts'
 import { isListedAsVoter } from '../member/storage/local-member.ts'
 import { readWalMetadata, wasNeverPromoted } from '../member/storage/wal.ts'
@@ -50,7 +49,7 @@ async function inspectRun (): Promise<K0sRunFacts | undefined> {
     isGuarded: await isGuardInstalled(),
     hasToken: (await readJoinToken(unit)).kind !== 'none',
     isResponding: config !== undefined && await readRunningCommand(config) !== undefined,
-    isEtcdListening: await isListening(K0S_ETCD_URL)
+    isEtcdListening: await isK0sEtcdListening()
   }
 }
 

@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs'
 import { access, constants } from 'node:fs/promises'
 import { isIPv6 } from 'node:net'
 import { join } from 'node:path'
+import { dial, dialSocket } from '../lib/dial.ts'
 import { hasErrorCode, UsageError } from '../lib/errors.ts'
 import { k0sJoinUrl, readK0sConfig } from './config.ts'
 import type { K0sConfig } from './config.ts'
@@ -10,7 +11,15 @@ import type { K0sConfig } from './config.ts'
 /** Values for related options. If the operator sets any option in a group, the whole group is skipped. */
 export type OptionGroup = Readonly<Record<string, string>>
 
-export const K0S_ETCD_URL = 'https://127.0.0.1:2379'
+const ETCD_URL = 'https://127.0.0.1:2379'
+const ETCD_SOCKET = '/run/k0s/etcd/localhost:2379'
+const DIAL_TIMEOUT_MS = 1_000
+
+/**
+ * Two ways to the local member, of which one may be closed. Up to 1.37, k0s has only the port. Later versions add the
+ * socket, and deprecate the port. A server needs both, because it starts before k0s and outlives its upgrades.
+ */
+export const K0S_ETCD_ENDPOINTS: readonly string[] = [ETCD_URL, `unixs://${ETCD_SOCKET}`]
 
 /** The files in --pki-dir that are sent to joining controllers. */
 const SHARED_PKI_FILES = ['ca.crt', 'ca.key', 'sa.key', 'sa.pub', 'etcd/ca.crt', 'etcd/ca.key']
@@ -33,6 +42,12 @@ export async function findMissingK0sFile (config: K0sConfig, options: OptionGrou
     }
   }
   return undefined
+}
+
+/** Reports whether k0s's etcd accepts connections from clients. */
+export async function isK0sEtcdListening (): Promise<boolean> {
+  const results = await Promise.all([dial(ETCD_URL, DIAL_TIMEOUT_MS), dialSocket(ETCD_SOCKET, DIAL_TIMEOUT_MS)])
+  return results.some(({ port }) => port === 'open')
 }
 
 /** @throws UsageError if k0s does not run etcd */
@@ -58,7 +73,7 @@ function buildAddressDefaults (config: K0sConfig): readonly OptionGroup[] {
   return [{ 'external-url': url }, listen]
 }
 
-/** Returns the defaults for the file layout of k0s 1.28 to 1.36. */
+/** Returns the defaults for the file layout of k0s 1.28 to 1.37. */
 function buildDefaults (k0sDir: string): readonly OptionGroup[] {
   const pkiDir = join(k0sDir, 'pki')
   const keyPair = (optionPrefix: string, file: string): OptionGroup => ({
@@ -68,7 +83,7 @@ function buildDefaults (k0sDir: string): readonly OptionGroup[] {
   return [
     // Waiting k0s joiners time out after four minutes, so a member that never starts must be evicted before then.
     { 'start-timeout': '3m' },
-    { 'etcd-endpoints': K0S_ETCD_URL },
+    { 'etcd-endpoints': K0S_ETCD_ENDPOINTS.join(',') },
     { 'pki-dir': pkiDir },
     keyPair('tls', 'k0s-api'),
     { kubeconfig: join(pkiDir, 'admin.conf') },

@@ -1,8 +1,9 @@
-/** Opens a TCP connection to learn whether a port is open, and how far away its host is. */
+/** Opens a connection to learn whether a port is open, and how far away its host is. */
 import { once } from 'node:events'
 import { connect } from 'node:net'
+import type { Socket } from 'node:net'
 import { hasErrorCode } from './errors.ts'
-import { urlHost, urlPort } from './net.ts'
+import { isSocketUrl, urlHost, urlPort } from './net.ts'
 
 export interface DialResult {
   /** `closed` means that the host refused the connection. `unknown` covers timeouts and all other errors. */
@@ -13,9 +14,22 @@ export interface DialResult {
 
 /** Connects to the host and port of a URL, and disconnects again. Never rejects. */
 export async function dial (url: string, timeoutMs: number): Promise<DialResult> {
-  if (!URL.canParse(url)) return { port: 'unknown', elapsedMs: 0 }
+  // The URL may be a member's, which must not direct this process to a socket on its host.
+  if (!URL.canParse(url) || isSocketUrl(url)) return { port: 'unknown', elapsedMs: 0 }
+  const socket = connect(urlPort(url), urlHost(url))
+  return awaitConnection(socket, timeoutMs).finally(() => socket.destroy())
+}
+
+/** Like {@link dial}, for the path of a Unix socket. */
+export async function dialSocket (path: string, timeoutMs: number): Promise<DialResult> {
+  const socket = connect({ path })
+  return awaitConnection(socket, timeoutMs).finally(() => socket.destroy())
+}
+
+/** Waits until a new socket has connected or failed. The caller destroys it. Never rejects. */
+export async function awaitConnection (socket: Socket, timeoutMs: number): Promise<DialResult> {
   let startedAtMs = performance.now()
-  const socket = connect(urlPort(url), urlHost(url)).once('lookup', () => { startedAtMs = performance.now() })
+  socket.once('lookup', () => { startedAtMs = performance.now() })
   const timeout = new AbortController()
   // After this process has stalled, timers run before pending I/O. A connection that was made in time must win.
   const timer = setTimeout(() => { setImmediate(() => { timeout.abort() }) }, timeoutMs)
@@ -24,6 +38,5 @@ export async function dial (url: string, timeoutMs: number): Promise<DialResult>
     (error: unknown) => hasErrorCode(error, 'ECONNREFUSED') ? 'closed' as const : 'unknown' as const
   )
   clearTimeout(timer)
-  socket.destroy()
   return { port, elapsedMs: performance.now() - startedAtMs }
 }

@@ -45,6 +45,11 @@ export function isStarted (member: Member): boolean {
   return member.name !== '' || member.clientUrls.length > 0
 }
 
+/** Returns the configured endpoints on this host that have led to one of the members. */
+export function listLocalUrls (members: readonly Member[]): string[] {
+  return members.flatMap(({ localUrl }) => localUrl ?? [])
+}
+
 /** Reports whether a member is a learner or an unstarted voter. */
 export function isPending (member: Member): boolean {
   return member.isLearner || !isStarted(member)

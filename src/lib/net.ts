@@ -9,9 +9,31 @@ const LOOPBACK = new BlockList()
 LOOPBACK.addSubnet('127.0.0.0', 8, 'ipv4')
 LOOPBACK.addAddress('::1', 'ipv6')
 
-/** Returns the host of a URL, without brackets. */
+/** Returns the host of a URL, without brackets. A Unix socket is on `localhost`. */
 export function urlHost (url: string | URL): string {
-  return stripBrackets(new URL(url).hostname)
+  return isSocketUrl(String(url)) ? 'localhost' : stripBrackets(new URL(url).hostname)
+}
+
+/** Reports whether an etcd URL names a Unix socket, with or without TLS. */
+export function isSocketUrl (url: string): boolean {
+  return /^unixs?:/.test(url)
+}
+
+/** Reports whether an etcd URL has TLS, over TCP or over a Unix socket. */
+export function isTlsUrl (url: string): boolean {
+  return /^(https|unixs):/.test(url)
+}
+
+export interface TlsSocketAddress {
+  readonly path: string
+  /** The name that the server's certificate must have. As in etcd's client, that is the file name, without a port. */
+  readonly host: string
+}
+
+/** Parses a URL such as `unixs:///run/etcd/localhost:2379`. Returns undefined for any other form. */
+export function parseSocketUrl (url: string): TlsSocketAddress | undefined {
+  const [, path, host] = /^unixs:\/\/((?:\/[\w.:@+-]+)*\/([\w.-]+)(?::\d+)?)$/.exec(url) ?? []
+  return path === undefined || host === undefined ? undefined : { path, host }
 }
 
 /** Like {@link urlHost}, but for a URL from another party. etcd accepts URLs that Node cannot parse. */

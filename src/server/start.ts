@@ -9,7 +9,7 @@ import { readCredentials } from '../etcd/client/credentials.ts'
 import { systemClock } from '../lib/clock.ts'
 import type { Member } from '../lib/etcd.ts'
 import { createMemo } from '../lib/memo.ts'
-import { formatUrl } from '../lib/net.ts'
+import { formatUrl, isTlsUrl } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
 import { fingerprint } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
@@ -160,7 +160,7 @@ function findEtcdProblem (views: ViewSource, hasOwnMember: boolean): Finding | u
 }
 
 function usesTls ({ peerUrls, clientUrls }: Member): boolean {
-  return [...peerUrls, ...clientUrls].some(url => url.startsWith('https:'))
+  return [...peerUrls, ...clientUrls].some(isTlsUrl)
 }
 
 async function saveState (

@@ -136,7 +136,9 @@ async function chooseEndpoints (
     for (const warning of warnings) printWarning(warning)
     return requested
   }
-  if (list.ok) return listClientUrls(voters)
+  const advertised = listClientUrls(voters)
+  // The members may serve only a Unix socket.
+  if (list.ok) return advertised.length > 0 ? advertised : access.endpoints
   if (previous.length > 0) {
     printWarning('etcd is not responding, so etcdctl.env keeps its endpoints')
     return previous

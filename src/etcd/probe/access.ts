@@ -1,7 +1,7 @@
 /** Observes who can use the members. Their flags are often invisible, so this also sends requests as a client. */
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
 import { readFlagReports } from '../../admission/state/stored-settings.ts'
-import { hexId, isPending, primaryPeerUrl } from '../../lib/etcd.ts'
+import { hexId, isPending, listLocalUrls, primaryPeerUrl } from '../../lib/etcd.ts'
 import type { MemberId, Store } from '../../lib/etcd.ts'
 import { createMemo } from '../../lib/memo.ts'
 import { isLoopback, isWildcard, listHosts, replaceHost, urlHost } from '../../lib/net.ts'
@@ -101,8 +101,9 @@ export async function observeAccess (
   const reports = await readFlagReports(store, allVoters.map(({ id }) => hexId(id)))
   const getReport = ({ id }: ObservedMember): EtcdFlags | undefined =>
     reports.ok ? new Map(Object.entries(reports.value.get(hexId(id)) ?? {})) : undefined
-  const anonymous = createEtcdHttpClient({ ca })
-  const authenticated = createEtcdHttpClient({ ca, cert, key })
+  const localUrls = listLocalUrls(members)
+  const anonymous = createEtcdHttpClient({ ca }, localUrls)
+  const authenticated = createEtcdHttpClient({ ca, cert, key }, localUrls)
   const observer: Observer = { anonymous, authenticated, canVerify: ca !== undefined }
   try {
     const observations = await Promise.all(voters.map(async voter => observeVoter(observer, voter, getReport(voter))))
@@ -122,8 +123,8 @@ export async function observeAccess (
 }
 
 function listClientUrls ({ localUrl, clientUrls }: ObservedMember): string[] {
-  const known = new Set(localUrl === undefined ? clientUrls : [localUrl, ...clientUrls])
-  return [...known].filter(url => /^https?:/.test(url) && URL.canParse(url)).slice(0, MAX_URLS_PER_MEMBER)
+  const advertised = clientUrls.filter(url => /^https?:/.test(url) && URL.canParse(url))
+  return [...new Set(localUrl === undefined ? advertised : [localUrl, ...advertised])].slice(0, MAX_URLS_PER_MEMBER)
 }
 
 /** Also tries the host of the peer URL, because many members advertise the wildcard address. */

@@ -7,6 +7,7 @@ import type { Probe } from '../../admission/rules/types.ts'
 import { dial } from '../../lib/dial.ts'
 import type { DialResult } from '../../lib/dial.ts'
 import type { Member, MemberId } from '../../lib/etcd.ts'
+import { isSocketUrl } from '../../lib/net.ts'
 import { waitAtMost } from '../../lib/poll.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
@@ -78,8 +79,9 @@ export async function isClientPortClosed (
   const early = await waitAtMost(timeoutMs / 2, response)
   if (early?.status !== undefined) return false
   if (early?.leadsElsewhere === true) return true
+  // Another host's Unix socket is closed to this one.
   const selectValid = (urls: readonly string[]): string[] =>
-    urls.slice(0, MAX_URLS_PER_MEMBER).filter(url => URL.canParse(url))
+    urls.slice(0, MAX_URLS_PER_MEMBER).filter(url => URL.canParse(url) && !isSocketUrl(url))
   const peerDials = Promise.all(selectValid(peerUrls).map(async url => dial(url, timeoutMs / 2)))
   const areClosed = await Promise.all(selectValid(clientUrls).map(async url => {
     const [clientDial, failsTls] = await Promise.all([dial(url, timeoutMs / 2), clients.failsTls(url, timeoutMs / 2)])

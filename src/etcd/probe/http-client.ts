@@ -8,7 +8,7 @@ import https from 'node:https'
 import type { Socket } from 'node:net'
 import { TLSSocket } from 'node:tls'
 import { BOOLEAN, jsonParser, STRINGS, UINT64 } from '../../lib/json.ts'
-import { urlHost } from '../../lib/net.ts'
+import { parseSocketUrl, urlHost } from '../../lib/net.ts'
 import { enforceResponseBudget } from '../../lib/response-budget.ts'
 import { checkHostName, clientContext, expectHost, serverChainsToCa, isTrustedServer } from '../../pki/tls.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
@@ -77,6 +77,7 @@ interface GetOptions extends RequestMode {
 interface SendOptions extends GetOptions {
   readonly method: 'GET' | 'POST'
   readonly timeoutMs: number
+  readonly socketPath?: string | undefined
 }
 
 /** `timeoutMs` bounds the TCP handshake, and then the response. The TLS handshake in between is allowed for. */
@@ -109,9 +110,12 @@ const connections = new WeakMap<Socket, Connection>()
 /**
  * Creates an HTTP client with keep-alive connections. An untrusted server certificate does not fail a request, but
  * yields an unverified response.
+ * @param endpoints the configured endpoints. No other Unix socket is used, because a member can advertise any path.
  * @throws Error if the certificate or key is invalid
  */
-export function createEtcdHttpClient (initialCredentials: PeerCredentials): EtcdHttpClient {
+export function createEtcdHttpClient (
+  initialCredentials: PeerCredentials, endpoints: readonly string[] = []
+): EtcdHttpClient {
   let credentials = initialCredentials
   const httpAgent = new http.Agent({ keepAlive: true, maxSockets: MAX_SOCKETS })
   const httpsAgent = new https.Agent({
@@ -127,10 +131,13 @@ export function createEtcdHttpClient (initialCredentials: PeerCredentials): Etcd
     secureContext: clientContext(credentials)
   })
   async function request (baseUrl: string, path: string, options: SendOptions): Promise<EtcdHttpResult> {
-    if (!/^https?:/.test(baseUrl) || !URL.canParse(path, baseUrl)) return undefined
+    const socket = endpoints.includes(baseUrl) ? parseSocketUrl(baseUrl) : undefined
+    const httpUrl = socket === undefined ? baseUrl : `https://${socket.host}`
+    if (!/^https?:/.test(httpUrl) || !URL.canParse(path, httpUrl)) return undefined
     // Use only the origin, because http.request throws on user info with invalid percent-encoding.
-    const url = new URL(path, new URL(baseUrl).origin)
-    return send(url, url.protocol === 'https:' ? httpsAgent : httpAgent, credentials, options)
+    const url = new URL(path, new URL(httpUrl).origin)
+    const agent = url.protocol === 'https:' ? httpsAgent : httpAgent
+    return send(url, agent, credentials, { ...options, socketPath: socket?.path })
   }
   return {
     get: async (baseUrl, path, timeoutMs, options) => request(baseUrl, path, { ...options, method: 'GET', timeoutMs }),
@@ -150,10 +157,10 @@ export function createEtcdHttpClient (initialCredentials: PeerCredentials): Etcd
 function send (
   url: URL, agent: http.Agent, credentials: PeerCredentials, options: SendOptions
 ): Promise<EtcdHttpResult> {
-  const { method, timeoutMs, headers, body, isStrict, onHandshake } = options
+  const { method, timeoutMs, headers, body, isStrict, onHandshake, socketPath } = options
   return new Promise(resolve => {
     const request = url.protocol === 'https:'
-      ? https.request(url, { method, headers, agent, servername: expectHost(urlHost(url)).servername })
+      ? https.request(url, { method, headers, agent, socketPath, servername: expectHost(urlHost(url)).servername })
       : http.request(url, { method, headers, agent })
     enforceResponseBudget(request)
     request.end(body)

@@ -2,7 +2,7 @@
  * Connects to individual members at their advertised client URLs.
  *
  * A URL is attributed to a member only after a Status response from that URL has returned the member's ID. In a k0s
- * cluster every member advertises `https://127.0.0.1:2379`, which always reaches the local member.
+ * cluster every member advertises the same loopback URL or Unix socket, which always reaches the local member.
  *
  * A joiner can advertise a URL that harvests passwords, so the password is sent only to configured endpoints. The
  * client certificate is safe to present anywhere, because TLS does not reveal the private key.
@@ -11,7 +11,7 @@ import type { EtcdSettings } from '../../admission/ports.ts'
 import type { LeaderTraffic } from '../../admission/rules/types.ts'
 import { fail, memberId, ok } from '../../lib/etcd.ts'
 import type { CallOptions, EtcdResult, Member, MemberId } from '../../lib/etcd.ts'
-import { toTlsUrls } from '../../lib/net.ts'
+import { isSocketUrl, isTlsUrl, toTlsUrls } from '../../lib/net.ts'
 import type { ClusterClient } from '../client/cluster-client.ts'
 import { createEndpoint } from '../client/endpoint.ts'
 import type { Endpoint, EtcdCredentials } from '../client/endpoint.ts'
@@ -57,11 +57,11 @@ export interface MemberClients extends MemberEndpoints {
  * @param clusterClient holds the configured endpoints, the only ones that receive the password
  */
 export function createMemberClients (clusterClient: ClusterClient, initialCredentials: EtcdCredentials): MemberClients {
-  const httpClient = createEtcdHttpClient(omitLogin(initialCredentials))
+  const configuredUrls = clusterClient.endpoints.map(({ url }) => url)
+  const httpClient = createEtcdHttpClient(omitLogin(initialCredentials), configuredUrls)
   const pool = createPool(clusterClient, omitLogin(initialCredentials))
   const memberIdByUrl = new Map<string, MemberId>()
-  const requiresTls = clusterClient.preferred().url.startsWith('https:')
-  const listClientUrls = (member: Member): string[] => selectClientUrls(member, requiresTls)
+  const listClientUrls = (member: Member): string[] => selectClientUrls(member, configuredUrls)
 
   function verifiedEndpoint (member: Member): Endpoint | undefined {
     const url = listClientUrls(member).find(candidate => memberIdByUrl.get(candidate) === member.id)
@@ -139,12 +139,14 @@ function createCachedMetrics (
 }
 
 /**
- * Loopback comes first, because a host behind NAT may be unable to reach its own advertised URL.
- * @param requiresTls true if the configured endpoints use TLS. A response over plain HTTP then cannot be trusted.
+ * Local URLs come first, because a host behind NAT may be unable to reach its own advertised URL. A Unix socket counts
+ * only if it is a configured endpoint. If those use TLS, a response over plain HTTP cannot be trusted.
  */
-function selectClientUrls ({ localUrl, clientUrls }: Member, requiresTls: boolean): string[] {
+function selectClientUrls ({ localUrl, clientUrls }: Member, configuredUrls: readonly string[]): string[] {
   const urls = localUrl === undefined ? clientUrls : [localUrl, ...clientUrls]
-  return [...new Set(requiresTls ? toTlsUrls(urls) : urls)].slice(0, MAX_URLS_PER_MEMBER)
+  const socketUrls = urls.filter(url => isSocketUrl(url) && configuredUrls.includes(url))
+  const tcpUrls = configuredUrls.some(isTlsUrl) ? toTlsUrls(urls) : urls.filter(url => !isSocketUrl(url))
+  return [...new Set([...socketUrls, ...tcpUrls])].slice(0, MAX_URLS_PER_MEMBER)
 }
 
 function isTlsFailure (response: EtcdHttpResult): boolean {
@@ -158,7 +160,7 @@ function toLeaderTraffic (leader: MemberId, metrics: EtcdMetrics | undefined): L
 }
 
 interface EndpointPool {
-  /** Returns the endpoint for a URL, or undefined if the URL is malformed or is not HTTP or HTTPS. */
+  /** Returns the endpoint for a URL, or undefined if that is neither configured nor a valid HTTP or HTTPS URL. */
   readonly get: (url: string) => Endpoint | undefined
   readonly retainOnly: (urls: ReadonlySet<string>) => void
   readonly renew: (credentials: EtcdCredentials) => void
@@ -170,9 +172,8 @@ function createPool (clusterClient: ClusterClient, initialCredentials: EtcdCrede
   const endpointByUrl = new Map<string, Endpoint>()
   return {
     get (url) {
-      if (!/^https?:/.test(url) || !URL.canParse(url)) return undefined
       let endpoint = clusterClient.endpoints.find(candidate => candidate.url === url) ?? endpointByUrl.get(url)
-      if (endpoint === undefined) {
+      if (endpoint === undefined && /^https?:/.test(url) && URL.canParse(url)) {
         endpoint = createEndpoint(url, credentials)
         endpointByUrl.set(url, endpoint)
       }
