@@ -31,7 +31,7 @@ import type {
 import { errorMessage } from '../../lib/errors.ts'
 import { fail, ok } from '../../lib/etcd.ts'
 import type { CallOptions, EtcdResult, FailureKind } from '../../lib/etcd.ts'
-import { urlHost } from '../../lib/net.ts'
+import { isTlsUrl, parseSocketUrl, urlHost } from '../../lib/net.ts'
 import { createChannelCredentials } from './channel-credentials.ts'
 import { classifyGrpcError } from './errors.ts'
 import { callStatus } from './status-quota.ts'
@@ -156,7 +156,8 @@ type Policies = NonNullable<IOptions['faultHandling']>
 const noopPolicy = { execute: async (run: () => unknown) => run() } as unknown as NonNullable<Policies['global']>
 
 function connect (url: string, credentials: EtcdCredentials): Etcd3 {
-  const tls = url.startsWith('https:') ? createChannelCredentials(urlHost(url), credentials) : undefined
+  const socket = parseSocketUrl(url)
+  const tls = isTlsUrl(url) ? createChannelCredentials(socket?.host ?? urlHost(url), credentials) : undefined
   const grpcOptions: ClientOptions = {
     ...ownChannels(tls),
     'grpc.keepalive_time_ms': KEEPALIVE_INTERVAL_MS,
@@ -174,7 +175,8 @@ function connect (url: string, credentials: EtcdCredentials): Etcd3 {
   }
   const faultHandling = { global: noopPolicy, host: () => noopPolicy }
   // Given an HTTPS URL, etcd3 would load the system's CAs for credentials that the channel above does not use.
-  return new Etcd3({ hosts: url.replace(/^https:/, 'http:'), faultHandling, grpcOptions })
+  const hosts = socket === undefined ? url.replace(/^https:/, 'http:') : `unix:${socket.path}`
+  return new Etcd3({ hosts, faultHandling, grpcOptions })
 }
 
 function toGrpcStatus (error: unknown): { code: number; details: string } {
@@ -199,7 +201,7 @@ interface Session {
 
 /**
  * Creates a client for one etcd endpoint.
- * @param url `http://host:port` or `https://host:port`
+ * @param url `http://host:port`, `https://host:port` or `unixs:///path`
  * @throws Error if the certificate or key is invalid
  */
 export function createEndpoint (url: string, credentials: EtcdCredentials): Endpoint {

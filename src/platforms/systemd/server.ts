@@ -13,7 +13,7 @@ import type { EtcdOptions } from '../../etcd/connect.ts'
 import { describeAttachment } from '../../k0s/attachment.ts'
 import { readK0sConfig, validateK0sListen } from '../../k0s/config.ts'
 import type { K0sConfig } from '../../k0s/config.ts'
-import { K0S_ETCD_URL, requireK0sEtcd } from '../../k0s/defaults.ts'
+import { isK0sEtcdListening, requireK0sEtcd } from '../../k0s/defaults.ts'
 import { GUARD_DIR } from '../../k0s/record.ts'
 import { LOST_QUORUM_HINT } from '../../k0s/runbooks.ts'
 import { K0S_SERVICE } from '../../k0s/unit.ts'
@@ -23,7 +23,6 @@ import { findBindError, formatUrl, urlPort } from '../../lib/net.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
 import type { Result } from '../../lib/result.ts'
 import { readStateFile } from '../../lib/state-file.ts'
-import { isListening } from '../../member/etcd/urls.ts'
 import { MemberDir } from '../../member/state/directory.ts'
 import { asMemberOwner, isActive, isAdmitted, readMemberFile } from '../../member/state/member-file.ts'
 import type { MemberFile } from '../../member/state/member-file.ts'
@@ -249,7 +248,7 @@ async function planK0s (
 /** Returns the remedy if k0s's etcd is unusable. An etcd that is not running says nothing about the quorum. */
 async function adviseOnK0sEtcd (): Promise<string> {
   const checkJournal = `Check \`journalctl -u ${K0S_SERVICE}\``
-  if (!await isListening(K0S_ETCD_URL)) return `${checkJournal}, and run this command again once k0s has started etcd`
+  if (!await isK0sEtcdListening()) return `${checkJournal}, and run this command again once k0s has started etcd`
   return `${checkJournal}. If another controller has been restored or recovered, rejoin this one. Otherwise, ` +
     `start the controllers that are down. ${LOST_QUORUM_HINT}`
 }
