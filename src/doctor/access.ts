@@ -1,4 +1,5 @@
 /** Checks how clients and peers reach the members, and on what terms. */
+import { isDeepStrictEqual } from 'node:util'
 import { formatMember, readyVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { COMPARED_FLAGS, hasWildcard, isDisputed, isListenFlag, toComparable } from '../etcd/access-flags.ts'
@@ -9,6 +10,7 @@ import type { Term } from '../etcd/client-terms.ts'
 import { observeAccess } from '../etcd/probe/access.ts'
 import { unverifiedPayload } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
+import { K0S_ETCD_ENDPOINTS } from '../k0s/defaults.ts'
 import { dial } from '../lib/dial.ts'
 import { hexId, primaryPeerUrl } from '../lib/etcd.ts'
 import { isLoopback, urlHost } from '../lib/net.ts'
@@ -77,8 +79,8 @@ export function diagnosePlainPeers ({ members }: Pick<ClusterView, 'members'>): 
 export async function checkEndpoints (
   endpoints: ReadonlyArray<Pick<Endpoint, 'url' | 'unary'>>, view: ClusterView
 ): Promise<Finding[]> {
-  // A single endpoint is the source of the view.
-  if (endpoints.length === 1) return []
+  // A single endpoint is the source of the view, and those of k0s lead to a single member.
+  if (endpoints.length === 1 || isDeepStrictEqual(endpoints.map(({ url }) => url), K0S_ETCD_ENDPOINTS)) return []
   const memberUrls = view.members.flatMap(({ clientUrls }) => clientUrls)
   const unknown = endpoints.filter(({ url }) => !memberUrls.includes(url))
   const silentUrls = (await Promise.all(unknown.map(async ({ url, unary }) => {

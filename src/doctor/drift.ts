@@ -9,7 +9,8 @@ import type { EtcdSettingName, Settings } from '../config/settings.ts'
 import { readLocalSettings } from '../etcd/local/processes.ts'
 import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { fetchSettings } from '../etcd/probe/member-settings.ts'
-import { hexId } from '../lib/etcd.ts'
+import { hexId, listLocalUrls } from '../lib/etcd.ts'
+import { isSocketUrl } from '../lib/net.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import type { Remedies } from '../member/remedies.ts'
 import { createFinding } from '../status/findings.ts'
@@ -40,11 +41,12 @@ export async function readDrift ({ deps, credentials, node }: DoctorContext, vie
   if (diagnoseLostSettings(view.settingsSource, isStandalone).length > 0) return []
   const reports = await readFlagReports(deps.store, view.members.map(({ id }) => hexId(id)))
   const local = await readLocalSettings(view)
-  const client = createEtcdHttpClient(credentials)
+  const client = createEtcdHttpClient(credentials, listLocalUrls(view.members))
   try {
     const members = await Promise.all(view.members.map(async member => {
       // All k0s members advertise the same client URL. Only a Status response proves that the URL reaches this member.
-      const exposed = member.status && await fetchSettings(client, member.clientUrls[0] ?? '', READ_TIMEOUT_MS)
+      const clientUrl = member.clientUrls.find(url => !isSocketUrl(url)) ?? member.localUrl ?? ''
+      const exposed = member.status && await fetchSettings(client, clientUrl, READ_TIMEOUT_MS)
       // A member that is down takes the current settings when it starts.
       const reported = reports.ok && member.alive ? reports.value.get(hexId(member.id)) : undefined
       const flags = pickEtcdSettings({ ...reported, ...local.get(member.id)?.settings, ...exposed?.flags })

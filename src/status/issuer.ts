@@ -4,8 +4,9 @@ import { voters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { createEtcdHttpClient, isAutoTlsCertificate } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpResult } from '../etcd/probe/http-client.ts'
-import { primaryPeerUrl } from '../lib/etcd.ts'
+import { listLocalUrls, primaryPeerUrl } from '../lib/etcd.ts'
 import { createMemo } from '../lib/memo.ts'
+import { isTlsUrl } from '../lib/net.ts'
 import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { buildChain, chainsTo, formatName, validateCa, validateNameConstraints } from '../pki/authority.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../pki/certificates.ts'
@@ -62,16 +63,17 @@ export function createIssuerCheck (options: IssuerCheckOptions): IssuerCheck {
  * --peer-auto-tls need none, and a peer port that does not respond shows nothing.
  */
 export async function needsIssuedCertificates (view: ClusterView): Promise<boolean> {
-  const isTls = (url: string): boolean => url.startsWith('https:')
-  if (voters(view).some(({ clientUrls }) => clientUrls.some(isTls))) return true
-  const urls = voters(view).flatMap(({ peerUrls }) => peerUrls.filter(isTls))
+  if (voters(view).some(({ clientUrls }) => clientUrls.some(isTlsUrl))) return true
+  const urls = voters(view).flatMap(({ peerUrls }) => peerUrls.filter(isTlsUrl))
   const responses = await requestVersions(urls, {})
   return responses.some(response => response !== undefined && !usesAutoTls(response))
 }
 
 /** Sends a request to each URL on a new connection, whose handshake shows what either side trusts. */
-async function requestVersions (urls: readonly string[], credentials: ClientCredentials): Promise<EtcdHttpResult[]> {
-  const client = createEtcdHttpClient(credentials)
+async function requestVersions (
+  urls: readonly string[], credentials: ClientCredentials, localUrls?: readonly string[]
+): Promise<EtcdHttpResult[]> {
+  const client = createEtcdHttpClient(credentials, localUrls)
   return Promise.all(urls.map(async url => client.get(url, '/version', PROBE_TIMEOUT_MS))).finally(client.close)
 }
 
@@ -113,9 +115,9 @@ async function hasSeparateClientCa (
   ca: CertifiedKey, members: readonly ObservedMember[], peerPair: ClientCredentials, clientPair: ClientCredentials
 ): Promise<boolean> {
   const clientUrls = members.flatMap(({ localUrl, clientUrls }) => {
-    return [localUrl ?? '', ...clientUrls].find(url => url.startsWith('https:')) ?? []
+    return [localUrl ?? '', ...clientUrls.filter(url => url.startsWith('https:'))].find(isTlsUrl) ?? []
   })
-  const onClientPorts = await checkIssuedBy(ca, clientUrls, clientPair)
+  const onClientPorts = await checkIssuedBy(ca, clientUrls, clientPair, listLocalUrls(members))
   if (onClientPorts.length === 0 || onClientPorts.includes(true)) return false
   // If the peer ports have another CA too, the CA is being replaced, and the operator has added it to every bundle.
   return (await checkIssuedBy(ca, members.map(primaryPeerUrl), peerPair)).includes(true)
@@ -123,9 +125,9 @@ async function hasSeparateClientCa (
 
 /** Returns, for each URL that responds, whether its certificate chains to the signing CA or to that CA's issuers. */
 async function checkIssuedBy (
-  ca: CertifiedKey, urls: readonly string[], { cert, key }: ClientCredentials
+  ca: CertifiedKey, urls: readonly string[], { cert, key }: ClientCredentials, localUrls?: readonly string[]
 ): Promise<boolean[]> {
-  const responses = await requestVersions(urls, { ca: buildChain(ca.cert).join(''), cert, key })
+  const responses = await requestVersions(urls, { ca: buildChain(ca.cert).join(''), cert, key }, localUrls)
   return responses.flatMap(response => {
     return typeof response === 'object' ? response.isVerified || !response.hasUnknownCa : []
   })
