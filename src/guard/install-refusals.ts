@@ -41,9 +41,14 @@ const SUMMARIES: Readonly<Record<InstallRefusal['reason'], string>> = {
 /** Explains a refusal. If the install succeeded, k0sctl could reset this host. */
 export function explainInstallRefusal (refusal: InstallRefusal, host: RefusedHost): Message {
   const runbook = '"If k0sctl reports a controller that does not run" in docs/k0s-runbooks.md'
-  const hasData = refusal.reason === 'NoQuorum' || refusal.reason === 'MemberRemoved'
-  const hint = hasData ? 'Before you give up any data, follow "Compare the data" in docs/k0s-runbooks.md' : undefined
+  const hint = chooseHint(refusal, host)
   return { summary: SUMMARIES[refusal.reason], evidence: listEvidence(refusal, host), hint, runbook }
+}
+
+function chooseHint ({ reason }: InstallRefusal, { askedUrls }: RefusedHost): string | undefined {
+  const hasData = reason === 'NoQuorum' || reason === 'MemberRemoved'
+  if (hasData) return 'Before you give up any data, follow "Compare the data" in docs/k0s-runbooks.md'
+  return askedUrls.length > 0 ? 'If one is serving at another IP address, add that to spec.api.sans' : undefined
 }
 
 /** Formats the warning after an install that has succeeded, although the guard would refuse to start k0s as it is. */

@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs'
 import { parseControllerFlags } from '../k0s/command.ts'
 import { DEFAULT_CONFIG_FILE, readK0sConfig, readStartupConfig } from '../k0s/config.ts'
 import { dialFormerPeers, isAnyControllerServing, listCandidateUrls } from '../k0s/controllers.ts'
+import { createPeerPortListener } from '../k0s/peer-port.ts'
 import type { StartRecord } from '../k0s/record-rules.ts'
 import { GUARD_DIR, readStartRecord } from '../k0s/record.ts'
 import { readRunningCommand } from '../k0s/status.ts'
@@ -59,7 +60,7 @@ export async function planK0sInstall (
     context.onEvent({ kind: 'warning', code: warning.code, message: `${warning.message} ${warning.remediation}` })
   }
   if (await isK0sServing()) return planInstall()
-  const { decision, host } = await waitForAssessment(async () => assess(k0sDir), context)
+  const { decision, host } = await assessWhileListening(k0sDir, context)
   if (decision.kind === 'refuse') return planRefusal(explainInstallRefusal(decision, host), binDir)
 
   const plan = await planInstall()
@@ -67,6 +68,20 @@ export async function planK0sInstall (
   const { startRefusal } = decision
   if (startRefusal === undefined) return plan
   return { ...plan, summarize: async () => `${await plan.summarize()} ${formatStartWarning(startRefusal, host)}` }
+}
+
+/** Waits for the decision, and meanwhile lets controllers that this host has no record of make themselves known. */
+async function assessWhileListening (k0sDir: string | undefined, context: PlanContext): Promise<Assessment> {
+  const listener = createPeerPortListener()
+  async function assessHost (): Promise<Assessment> {
+    const assessment = await assess(k0sDir, listener.callers())
+    // Only a host without data asks the others. If its disk appears, etcd needs the port.
+    const needsCallers = !isFinal(assessment) && assessment.host.askedUrls.length > 0
+    if (needsCallers) await listener.open()
+    else listener.close()
+    return assessment
+  }
+  return waitForAssessment(assessHost, context).finally(listener.close)
 }
 
 /**
@@ -105,7 +120,7 @@ async function isK0sServing (): Promise<boolean> {
   return await readK0sConfig().then(readRunningCommand, () => undefined) !== undefined
 }
 
-async function assess (requestedDir: string | undefined): Promise<Assessment> {
+async function assess (requestedDir: string | undefined, callers: readonly string[]): Promise<Assessment> {
   const record = await predictRecord()
   const unit = await readK0sUnit()
   const start = unit === undefined
@@ -115,7 +130,7 @@ async function assess (requestedDir: string | undefined): Promise<Assessment> {
   const hasMember = paths !== undefined && facts.data.kind === 'member'
   const hasUnit = unit !== undefined
   const mayRejoin = facts.data.kind === 'none' && record !== undefined && mayRelyOnOthers(record)
-  const askedUrls = mayRejoin ? listCandidateUrls(record, await readStartupConfig(start.command)) : []
+  const askedUrls = mayRejoin ? listCandidateUrls(record, await readStartupConfig(start.command), callers) : []
   const decision = decideK0sInstall({
     ...facts,
     hasUnit,

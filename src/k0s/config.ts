@@ -36,7 +36,7 @@ export interface K0sConfig {
   readonly bindAddress: string | undefined
   /** `spec.api.externalAddress`, which may include a port. */
   readonly externalAddress: string | undefined
-  /** `spec.api.sans`, to which k0sctl adds the address of every controller. */
+  /** `spec.api.sans`, to which k0sctl up to 0.32 adds the address of every controller. */
   readonly sans: readonly string[]
   /** Set if the API server takes its client CA from another file than pki/ca.crt. */
   readonly clientCaFile: string | undefined

@@ -4,7 +4,6 @@ import { join } from 'node:path'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { requestVerified } from '../api/http.ts'
 import { identifyResponder } from '../api/identify.ts'
-import { dial } from '../lib/dial.ts'
 import type { DialResult } from '../lib/dial.ts'
 import { isStarted, PEER_PORT } from '../lib/etcd.ts'
 import type { Member } from '../lib/etcd.ts'
@@ -12,11 +11,10 @@ import { formatUrl, isLocalAddress, listHosts } from '../lib/net.ts'
 import { readStateFile } from '../lib/state-file.ts'
 import type { K0sConfig } from './config.ts'
 import { findLocalMember } from './local-member.ts'
+import { MAX_CONTROLLERS, probePeerPort } from './peer-port.ts'
 import type { StartRecord } from './record-rules.ts'
 
 const PROBE_TIMEOUT_MS = 5_000
-/** Far more than any real cluster has. */
-const MAX_URLS = 32
 
 /**
  * Returns the join API URLs of the other members, except for a learner that has never started.
@@ -26,7 +24,7 @@ export function listOtherControllers (view: ClusterView, apiPort: number): strin
   const local = findLocalMember(view)
   const others = view.members.filter(member => member !== local && (!member.isLearner || isStarted(member)))
   const hosts = listHosts(others.flatMap(({ peerUrls }) => peerUrls))
-  return hosts.map(host => formatUrl('https', host, apiPort)).sort().slice(0, MAX_URLS)
+  return hosts.map(host => formatUrl('https', host, apiPort)).sort().slice(0, MAX_CONTROLLERS)
 }
 
 /** Returns the peer URLs of the controllers in the record, except for those at the addresses of `members`. */
@@ -46,7 +44,7 @@ export async function dialFormerPeers (
   const recordedHosts = listHosts(record.otherControllers ?? [])
   const hosts = new Set([...recordedHosts, ...listHosts(candidateUrls)])
   const states = await Promise.all([...hosts].map(async host => {
-    const { port } = await dial(formatUrl('https', host, peerPort), PROBE_TIMEOUT_MS)
+    const port = await probePeerPort(host, peerPort)
     return recordedHosts.includes(host) || port === 'open' ? [port] : []
   }))
   return states.flat()
@@ -59,13 +57,16 @@ export async function readCaCert (k0sDir: string): Promise<string | undefined> {
 }
 
 /**
- * Returns the join API URLs at which the cluster may be serving: the recorded ones, and those of the addresses in k0s's
- * configuration. Only the latter include a new host on which k0sctl has just restored a backup.
+ * Returns the join API URLs at which the cluster may be serving: the recorded ones, and those of other addresses,
+ * which may include a new host on which k0sctl has just restored a backup.
+ * @param callers the addresses that have connected to this host's peer port
  */
-export function listCandidateUrls (record: StartRecord, config: Pick<K0sConfig, 'sans' | 'apiPort'>): string[] {
-  const addresses = config.sans.filter(name => isIP(name) !== 0 && !isLocalAddress(name))
-  const configuredUrls = addresses.map(address => formatUrl('https', address, config.apiPort))
-  return [...new Set([...record.otherControllers ?? [], ...configuredUrls])].slice(0, MAX_URLS)
+export function listCandidateUrls (
+  record: StartRecord, config: Pick<K0sConfig, 'sans' | 'apiPort'>, callers: readonly string[] = []
+): string[] {
+  const addresses = [...config.sans, ...callers].filter(name => isIP(name) !== 0 && !isLocalAddress(name))
+  const otherUrls = addresses.map(address => formatUrl('https', address, config.apiPort))
+  return [...new Set([...record.otherControllers ?? [], ...otherUrls])].slice(0, MAX_CONTROLLERS)
 }
 
 /**

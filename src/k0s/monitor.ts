@@ -7,6 +7,7 @@ import fp from 'fastify-plugin'
 import { Gauge } from 'prom-client'
 import type { Registry } from 'prom-client'
 import type { ClusterView } from '../admission/rules/types.ts'
+import { followViews } from '../admission/view.ts'
 import { PROTECTION_STATES } from '../api/schemas.ts'
 import type { ProtectionStatus } from '../api/schemas.ts'
 import { errorMessage } from '../lib/errors.ts'
@@ -14,6 +15,7 @@ import type { Logger } from '../lib/logger.ts'
 import { Problem } from '../plugins/problems.ts'
 import type { Backend } from '../server/backend.ts'
 import type { K0sAttachment } from '../server/server-file.ts'
+import { createAnnouncer, readControllerAddresses } from './announce.ts'
 import { describeAttachment } from './attachment.ts'
 import type { AttachmentFlags } from './attachment.ts'
 import { readK0sConfig } from './config.ts'
@@ -79,6 +81,7 @@ function createMonitor (attachment: K0sAttachment): FastifyPluginAsync {
     app.addHook('onListen', async () => {
       views.onRefresh(() => { void surveyIfDue() })
       void surveyIfDue()
+      followViews(views, createAnnouncer({ listAddresses: async () => readControllerAddresses(attachment.kubeconfig) }))
     })
   }, { name: 'k0s-monitor' })
 }

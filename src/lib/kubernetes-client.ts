@@ -1,4 +1,4 @@
 /** Re-exports the parts of the Kubernetes client that we use, so that they can be lazy-loaded and tree-shaken. */
 export {
-  ApiException, AppsV1Api, CoreV1Api, createConfiguration, KubeConfig, ServerConfiguration
+  ApiException, AppsV1Api, CoreV1Api, createConfiguration, CustomObjectsApi, KubeConfig, ServerConfiguration
 } from '@kubernetes/client-node'

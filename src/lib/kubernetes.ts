@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import type { Agent } from 'node:https'
 import { dirname } from 'node:path'
-import type { AppsV1Api, CoreV1Api } from '@kubernetes/client-node'
+import type { AppsV1Api, CoreV1Api, CustomObjectsApi } from '@kubernetes/client-node'
 import { listCauses, LockkeeperError } from './errors.ts'
 import { droppedUser } from './privileges.ts'
 import { readTextFile } from './text-file.ts'
@@ -11,8 +11,9 @@ import { readTextFile } from './text-file.ts'
 const DEFAULT_TIMEOUT_MS = 3_000
 
 /** Runs one API call. Returns undefined if it fails with the HTTP status `ignoredStatus`. */
-export type KubernetesCall =
-  <T>(run: (core: CoreV1Api, apps: AppsV1Api) => Promise<T>, ignoredStatus?: number) => Promise<T | undefined>
+export type KubernetesCall = <T>(
+  run: (core: CoreV1Api, apps: AppsV1Api, custom: CustomObjectsApi) => Promise<T>, ignoredStatus?: number
+) => Promise<T | undefined>
 
 /**
  * Creates a function that calls the Kubernetes API.
@@ -22,7 +23,7 @@ export type KubernetesCall =
 export function connectKubernetes (kubeconfig?: string, timeoutMs = DEFAULT_TIMEOUT_MS): KubernetesCall {
   return async (run, ignoredStatus) => {
     // Imported lazily: loading takes half a second, and most servers do not use Kubernetes.
-    const { ApiException, AppsV1Api, CoreV1Api, createConfiguration, KubeConfig, ServerConfiguration } =
+    const { ApiException, AppsV1Api, CoreV1Api, createConfiguration, CustomObjectsApi, KubeConfig, ServerConfiguration } =
       await import('./kubernetes-client.ts')
     const deadline = AbortSignal.timeout(timeoutMs)
     const source = kubeconfig ?? 'the service account'
@@ -58,7 +59,7 @@ export function connectKubernetes (kubeconfig?: string, timeoutMs = DEFAULT_TIME
           post: async response => response
         }]
       })
-      const result = run(new CoreV1Api(configuration), new AppsV1Api(configuration))
+      const result = run(new CoreV1Api(configuration), new AppsV1Api(configuration), new CustomObjectsApi(configuration))
       // The signal aborts only the HTTP request, not an exec credential plugin that runs before it.
       return await Promise.race([result, once(deadline, 'abort').then(() => { throw new Error('timed out') })])
     } catch (error) {

@@ -1,5 +1,5 @@
 /** An in-memory Kubernetes API for one release, and pods that use it. */
-import type { AppsV1Api, CoreV1Api } from '@kubernetes/client-node'
+import type { AppsV1Api, CoreV1Api, CustomObjectsApi } from '@kubernetes/client-node'
 import { pino } from 'pino'
 import type { RunFlags } from '../../src/config/options.ts'
 import { errorCode, LockkeeperError } from '../../src/lib/errors.ts'
@@ -88,7 +88,7 @@ export class FakeKubernetes {
     const status = { replicas, readyReplicas, updateRevision: this.revision }
     const metadata = this.#describeDeletion('statefulSet')
     const apps = { readNamespacedStatefulSet: async () => ({ metadata, spec: { replicas }, status }) }
-    return run(core as unknown as CoreV1Api, apps as unknown as AppsV1Api)
+    return run(core as unknown as CoreV1Api, apps as unknown as AppsV1Api, {} as CustomObjectsApi)
   }
 
   #describeDeletion (object: FakeKubernetes['terminating']): object {

@@ -17,6 +17,8 @@ export interface TestKubernetes {
   clusterUid: string
   /** The CA certificates that the cluster's API servers have published. */
   clientCas: string
+  /** The `status` of each of k0s's EtcdMember objects. */
+  etcdMembers: readonly unknown[]
   /** The method and URL of each request received. */
   readonly calls: readonly string[]
   /** Injects faults: 200 serves requests normally, 0 makes them hang, and any other status makes them fail. */
@@ -31,6 +33,7 @@ export interface KubernetesOptions {
 const NAMESPACE_PATH = '/api/v1/namespaces/kube-system'
 const SECRETS_PATH = `${NAMESPACE_PATH}/secrets`
 const CLIENT_CA_PATH = `${NAMESPACE_PATH}/configmaps/extension-apiserver-authentication`
+const ETCD_MEMBERS_PATH = '/apis/etcd.k0sproject.io/v1beta1/etcdmembers'
 const TOKEN_TYPE = 'bootstrap.kubernetes.io/token'
 
 /** Starts the fake API server with a certificate from `ca`, and stops it on teardown. */
@@ -42,6 +45,7 @@ export async function startKubernetes (
     secrets: new Map(),
     clusterUid,
     clientCas: ca.cert,
+    etcdMembers: [],
     calls,
     responseStatus: 200,
     async writeKubeconfig (file) {
@@ -112,6 +116,9 @@ function serve (kubernetes: TestKubernetes, method: string, url: URL, body: stri
   }
   if (method === 'GET' && pathname === CLIENT_CA_PATH) {
     return { status: 200, content: { apiVersion: 'v1', kind: 'ConfigMap', data: { 'client-ca-file': clientCas } } }
+  }
+  if (method === 'GET' && pathname === ETCD_MEMBERS_PATH) {
+    return { status: 200, content: { items: kubernetes.etcdMembers.map(status => ({ status })) } }
   }
   if (method === 'GET' && pathname === SECRETS_PATH && searchParams.get('fieldSelector') === `type=${TOKEN_TYPE}`) {
     const items = [...secrets].map(([name, data]) => secretObject(name, data))

@@ -8,7 +8,7 @@ import {
   unblockPeerPort, waitForEtcdStart, waitForKubernetes, waitForProtection, waitForStatus
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
-import { bootForK0sctl, removeUnit, resetAndUploadCa } from './k0sctl.ts'
+import { bootForK0sctl, DATA_MISSING, removeUnit, resetAndUploadCa } from './k0sctl.ts'
 
 const HASH_CA_KEY = 'cksum /var/lib/k0s/pki/ca.key'
 
@@ -40,7 +40,13 @@ t.test('a backup brings back controllers that have all lost their data, one of t
   await expectOneCluster(t)
 })
 
-t.test('a backup on a host that the others have no record of brings them back too', async t => {
+/** From version 0.33 on, k0sctl gives each controller only its own addresses. This makes an older one do the same. */
+const ONLY_OWN_SANS = {
+  afterConfiguring: `test "$(uname -n)" = ${first.name} || sed -i '/- ${first.address}$/d' /etc/k0s/k0s.yaml`
+}
+
+/** Leaves the first host as a new one, and the others without data and without a record of it. */
+async function loseClusterWithoutFirst (): Promise<void> {
   await leaveCluster(first)
   await k0sctl.mustRun('apply', { hostFields: { [first.name]: { reset: true } } })
   for (const controller of [second, third]) {
@@ -49,7 +55,26 @@ t.test('a backup on a host that the others have no record of brings them back to
   }
   await Promise.all([second, third].map(stopK0s))
   for (const controller of [second, third]) await controller.mustRun('rm -r /var/lib/k0s/etcd')
-  await k0sctl.mustRun(`apply --force --restore-from ${backup}`)
+}
+
+t.test('a backup on a host that the others have no record of brings them back too', async t => {
+  await loseClusterWithoutFirst()
+  await k0sctl.mustRun(`apply --force --restore-from ${backup}`, ONLY_OWN_SANS)
+  t.notOk(await second.check(`grep -F ${first.address} /etc/k0s/k0s.yaml`), 'nor does their configuration name it')
+  await expectOneCluster(t)
+})
+
+t.test('a controller that the backup does not name needs the new host in spec.api.sans', async t => {
+  await loseClusterWithoutFirst()
+  // This hides the restored host from the third, as if that had joined after the backup.
+  await third.mustRun(`ip rule add to ${first.address} sport 2380 blackhole`)
+  const refused = await k0sctl.run(`apply --force --restore-from ${backup}`, ONLY_OWN_SANS)
+  t.match(refused, { code: 1, output: DATA_MISSING })
+  t.equal(await waitForKubernetes(first), clusterUid, 'the restored cluster stays')
+  // Now only the configuration can lead the third to the restored host.
+  await first.mustRun(`k0s kubectl delete etcdmember ${third.name}`)
+  await third.mustRun('ip rule delete sport 2380 blackhole')
+  await k0sctl.mustRun('apply --force', { api: { sans: [first.address] } })
   await expectOneCluster(t)
 })
 

@@ -26,6 +26,8 @@ export interface Changes {
   readonly k0sVersion?: string
   /** Replaces k0s's `spec.storage`. */
   readonly storage?: object
+  /** A command that runs on every host once k0sctl has written k0s's configuration. */
+  readonly afterConfiguring?: string
   /** Further fields of the hosts, by name. */
   readonly hostFields?: Readonly<Record<string, object>>
 }
@@ -47,6 +49,7 @@ export interface K0sctl {
 interface ExampleHost {
   readonly files: readonly object[]
   readonly installFlags: readonly string[]
+  readonly hooks: { readonly apply: object }
 }
 
 interface Example {
@@ -109,6 +112,7 @@ async function startSshd (controller: Controller, publicKeyPath: string): Promis
 async function buildConfig (hosts: readonly Controller[], keyPath: string, changes: Changes): Promise<string> {
   const example = parse(await readFile(join(REPO_ROOT, 'deploy', 'k0sctl.yaml'), 'utf8')) as Example
   const [model] = example.spec.hosts
+  const apply = { ...model.hooks.apply, before: changes.afterConfiguring === undefined ? [] : [changes.afterConfiguring] }
   const entries = hosts.map(({ name, address }) => ({
     ...model,
     ssh: { address, keyPath },
@@ -116,6 +120,7 @@ async function buildConfig (hosts: readonly Controller[], keyPath: string, chang
     privateAddress: address,
     files: model.files.map(file => ({ ...file, src: EXECUTABLE })),
     installFlags: model.installFlags.map(flag => [flag, ...UNUSED_COMPONENTS].join(',')),
+    hooks: { ...model.hooks, apply },
     ...changes.hostFields?.[name]
   }))
   const storage = changes.storage === undefined ? {} : { storage: changes.storage }

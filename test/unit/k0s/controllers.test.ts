@@ -51,6 +51,11 @@ t.test('the other hosts in the k0s configuration are asked too', async t => {
   t.strictSame(urls, ['https://198.51.100.2:9444', 'https://[2001:db8::4]:9444'])
 })
 
+t.test('so are the hosts that have connected to the peer port', async t => {
+  const urls = listCandidateUrls({ role: 'voter' }, { sans: [], apiPort: 9443 }, ['127.0.0.1', '198.51.100.7'])
+  t.strictSame(urls, ['https://198.51.100.7:9443'])
+})
+
 t.test('a host that the record does not name counts as a former peer only if its peer port is open', async t => {
   const openPort = Number(new URL(await listen(t, READY)).port)
   const closedPort = Number(new URL(await freeUrl()).port)
