@@ -65,7 +65,8 @@ function parseEtcd (given: unknown): EmbeddedEtcd {
   }
   const endpoints = options.required('endpoints', parseEndpoints)
   const ca = options.optional('ca', asPemSource)
-  if (ca === undefined && endpoints.some(isHttps)) throw new UsageError('an https endpoint requires the option etcd.ca')
+  const lacksCa = ca === undefined && endpoints.some(isTlsUrl)
+  if (lacksCa) throw new UsageError('an https endpoint requires the option etcd.ca')
   return {
     endpoints,
     ca,

@@ -11,3 +11,13 @@ t.test('rejects a URL that could not be stored and read back', async t => {
   t.throws(() => etcdEndpoint('https://$(id):2379'), /Expected an etcd client URL/)
   t.equal(etcdEndpoint('https://[::1]:2379/'), 'https://[::1]:2379')
 })
+
+t.test('an etcd endpoint may be a TLS socket with an absolute path', async t => {
+  for (const url of ['unixs:///run/k0s/etcd/localhost:2379', 'unixs:///etcd.sock', `unixs:///${'a'.repeat(106)}`]) {
+    t.equal(etcdEndpoint(url), url)
+  }
+  const invalid = [
+    'unix:///run/etcd.sock', 'unixs://localhost:2379', 'unixs:///run/', 'unixs:///$(id)/a', `unixs:///${'a'.repeat(107)}`
+  ]
+  for (const url of invalid) t.throws(() => etcdEndpoint(url), /Expected a TLS socket/, url)
+})
