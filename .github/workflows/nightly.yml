@@ -94,8 +94,8 @@ jobs:
       matrix:
         include:
           - { k0s: v1.28.14+k0s.0, suite: k0s/original-report }
-          - { k0s: v1.36.3+k0s.2, suite: k0s, old-k0s: v1.35.7+k0s.0 }
-          - { k0s: v1.36.3+k0s.2, suite: power-loss/k0s }
+          - { k0s: v1.37.4+k0s.0, suite: k0s, old-k0s: v1.36.8+k0s.0 }
+          - { k0s: v1.37.4+k0s.0, suite: power-loss/k0s }
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }
@@ -106,7 +106,7 @@ jobs:
       - name: Fetch k0sctl
         run: |
           name=k0sctl-linux-amd64
-          url=https://github.com/k0sproject/k0sctl/releases/download/v0.32.1
+          url=https://github.com/k0sproject/k0sctl/releases/download/v0.35.0
           cd "$RUNNER_TEMP"
           curl --fail --location --remote-name "$url/$name" --remote-name "$url/checksums.txt"
           sha256sum --check --ignore-missing checksums.txt

@@ -27,19 +27,27 @@ async function expectSameCluster (t: Test): Promise<void> {
   t.strictSame(await readVoterIds(first), voterIds)
 }
 
-t.test('a changed data-dir is undone with --force', async t => {
+/** Leaves every controller refused by its guard. From version 0.33 on, k0sctl restarts none after the first failure. */
+async function applyOtherDataDir (t: Test): Promise<void> {
   t.match(await k0sctl.run('apply', OTHER_DATA_DIR), { code: 1 })
+  await Promise.all(controllers.map(stopK0s))
+  await Promise.all(controllers.map(startK0s))
+}
+
+t.test('a changed data-dir is undone with --force', async t => {
+  await applyOtherDataDir(t)
   await expectFailedHook(t, controllers, async () => k0sctl.run('apply --force', OTHER_DATA_DIR), WAL_ELSEWHERE)
   await k0sctl.mustRun('apply --force')
   await expectSameCluster(t)
 })
 
 t.test('a hook that fails on a later controller does not cost the first one its data', async t => {
-  t.match(await k0sctl.run('apply', OTHER_DATA_DIR), { code: 1 })
+  await applyOtherDataDir(t)
   await third.mustRun(`mv ${WAL_DIR} /srv/late`)
   const { output } = await k0sctl.run('apply --force')
   t.match(output, WAL_MISSING)
-  t.match(output, 'k0s reset failed', 'k0sctl tries to reset the first controller, which is running by then')
+  // Before version 0.35, k0sctl tries to reset the first controller, which is running by then.
+  t.equal(output.includes('k0s reset failed'), output.includes('cleaning up'), 'no reset succeeds')
   await third.mustRun(`mv -T /srv/late ${WAL_DIR}`)
   await expectSameCluster(t)
   for (const controller of controllers) await waitForStatus(controller)
@@ -56,7 +64,7 @@ t.test('late disks on all controllers stop a forced apply, although their server
 })
 
 t.test('without the units, k0sctl does not start a controller that would have no quorum', async t => {
-  t.match(await k0sctl.run('apply', OTHER_DATA_DIR), { code: 1 })
+  await applyOtherDataDir(t)
   for (const controller of controllers) await removeUnit(controller)
   await expectFailedHook(t, controllers, async () => k0sctl.run('apply', OTHER_DATA_DIR), WAL_ELSEWHERE)
   await expectFailedHook(t, controllers, async () => k0sctl.run('apply'), 'This may be the last copy.')
