@@ -21,7 +21,7 @@ export function isSocketUrl (url: string): boolean {
 
 /** Reports whether an etcd URL has TLS, over TCP or over a Unix socket. */
 export function isTlsUrl (url: string): boolean {
-  return /^(https|unixs):/.test(url)
+  return /^(https|unixs):/i.test(url)
 }
 
 export interface TlsSocketAddress {

@@ -9,7 +9,7 @@ import type { Port } from '../../etcd/access-flags.ts'
 import { toListenUrl } from '../../etcd/flags.ts'
 import type { EtcdFlags, PortTls } from '../../etcd/flags.ts'
 import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
-import { findBindError, isLocalAddress, isLoopback, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
+import { findBindError, isLocalAddress, isLoopback, isTlsUrl, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
 import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { MemberUsageError } from '../errors.ts'
 import { formatListenFlag } from '../etcd/config.ts'
@@ -162,10 +162,6 @@ export function warnIfUnregistered (
     `so the other members may be unable to connect to it. ${listedUrlHint}. ` +
     `To keep the member's, run \`etcdctl member update ${stored.id} --peer-urls=${peerUrl}\``
   onEvent({ kind: 'warning', code: 'PeerUrlUnregistered', message })
-}
-
-function isTlsUrl (url: string): boolean {
-  return /^https:/i.test(url)
 }
 
 function applyPeerUrlOption (
