@@ -100,6 +100,15 @@ t.test('a later change in a YAML file is reported until every member has it', as
 
   for (const machine of [second, third]) await machine.mustRun('lockkeeper install member -- --client-cert-auth=false')
   await until('the members agree', async () => (await listDifferences(theirs)).length === 0)
+
+  await t.test('an unrecognized TLS key makes the recorded flags unknown', async () => {
+    await theirs.mustRun('echo \'ClientTLSInfo: { ServerName: etcd }\' >> /etc/etcd.conf && systemctl restart etcd')
+    await theirs.mustRun('lockkeeper install server')
+    await until('a joiner cannot compare the flags', async () => {
+      const { last } = await install(fourth, `${dryRun} --client-cert-auth=false`)
+      return last?.code === 'AccessFlagsUnknown' && last.message?.includes('cannot be read')
+    })
+  })
 })
 
 t.test('a relative path is refused, because the service would not find it', async t => {

@@ -66,9 +66,9 @@ t.test('an unrecognized TLS key makes the access flags unknown, except for those
   }
   t.strictSame(parseAccessFlags('ClientTLSInfo: { CRLFile: /crl, AllowedCN: app }'), { 'client-crl-file': '/crl' })
 
-  const harmless = [
+  const recognized = [
     'ClientTLSInfo:', 'client-transport-security: { ca-file: }', 'unrelated: 1',
     'peer-transport-security: { skip-client-san-verification: true }'
   ]
-  for (const text of harmless) t.equal(parseAccessFlags(text)['client-crl-file'], '', text)
+  for (const text of recognized) t.equal(parseAccessFlags(text)['client-crl-file'], '', text)
 })
