@@ -34,18 +34,20 @@ async function listFindingCodes ({ dataDir }: TestServer): Promise<string[]> {
   return (JSON.parse(stdout) as { findings: Finding[] }).findings.map(({ code }) => code)
 }
 
-for (const listeners of ['only the socket', 'the socket and the port', 'only the port']) {
-  t.test(`admits k0s controllers whose etcd has ${listeners}`, async t => {
-    const [socketUrl, portUrl] = [await createSocketUrl(t), await freeUrl('https')]
-    const clientUrl = [socketUrl, portUrl].filter(url => listeners.includes(url === portUrl ? 'port' : 'socket')).join()
+for (const listeners of [['socket'], ['socket', 'port'], ['port']] as const) {
+  t.test(`admits k0s controllers whose etcd listens on the ${listeners.join(' and the ')}`, async t => {
+    const urls = { socket: await createSocketUrl(t), port: await freeUrl('https') }
+    const clientUrl = listeners.map(name => urls[name]).join()
     const k0s = await startK0s(t, undefined, { clientUrl, binary })
-    const server = await startServer(t, { flags: [`--k0s=${k0s.dir}`, `--etcd-endpoints=${portUrl},${socketUrl}`] })
+    const server = await startServer(t, { flags: [`--k0s=${k0s.dir}`, `--etcd-endpoints=${urls.port},${urls.socket}`] })
     const token = k0s.createToken(`https://127.0.0.1:${server.port}`)
     await Promise.all(['controller-2', 'controller-3'].map(async node => joinAsK0s(t, k0s, token, node)))
 
-    const { admission } = await until('all three members are healthy voters', async () => {
+    // Only the local member returns its Status.
+    const { admission } = await until('all three members are voters that respond', async () => {
       const status = await readStatus(server)
-      return status.members.filter(({ role, health }) => role === 'voter' && health === 'healthy').length === 3 && status
+      const states = status.members.filter(({ role }) => role === 'voter').map(({ health }) => health)
+      return states.sort().join() === 'healthy,reachable,reachable' && status
     })
     // All three peer URLs are on this host, so only the client URL identifies the local member.
     t.equal(admission.protection?.controllers[0]?.name, 'controller-1')
