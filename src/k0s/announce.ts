@@ -71,8 +71,9 @@ export function createAnnouncer (
 /** Reads the peer addresses in k0s's EtcdMember objects. Returns none if Kubernetes does not serve those. */
 export async function readControllerAddresses (kubeconfig: string): Promise<string[]> {
   const call = connectKubernetes(kubeconfig)
-  const list: unknown = await call(async (_core, _apps, custom) => custom.listClusterCustomObject(ETCD_MEMBERS))
-    .catch(() => undefined)
+  const list = await call(async (_core, _apps, custom): Promise<unknown> => {
+    return custom.listClusterCustomObject(ETCD_MEMBERS)
+  }).catch(() => undefined)
   const items = parseEtcdMembers(JSON.stringify(list ?? null))?.items ?? []
   const addresses = items.flatMap(({ status }) => status?.peerAddress ?? [])
   return [...new Set(addresses.filter(address => isIP(address) !== 0 || /^[\w.-]{1,253}$/.test(address)))]

@@ -23,8 +23,9 @@ export type KubernetesCall = <T>(
 export function connectKubernetes (kubeconfig?: string, timeoutMs = DEFAULT_TIMEOUT_MS): KubernetesCall {
   return async (run, ignoredStatus) => {
     // Imported lazily: loading takes half a second, and most servers do not use Kubernetes.
-    const { ApiException, AppsV1Api, CoreV1Api, createConfiguration, CustomObjectsApi, KubeConfig, ServerConfiguration } =
-      await import('./kubernetes-client.ts')
+    const {
+      ApiException, AppsV1Api, CoreV1Api, createConfiguration, CustomObjectsApi, KubeConfig, ServerConfiguration
+    } = await import('./kubernetes-client.ts')
     const deadline = AbortSignal.timeout(timeoutMs)
     const source = kubeconfig ?? 'the service account'
     try {
@@ -59,7 +60,8 @@ export function connectKubernetes (kubeconfig?: string, timeoutMs = DEFAULT_TIME
           post: async response => response
         }]
       })
-      const result = run(new CoreV1Api(configuration), new AppsV1Api(configuration), new CustomObjectsApi(configuration))
+      const custom = new CustomObjectsApi(configuration)
+      const result = run(new CoreV1Api(configuration), new AppsV1Api(configuration), custom)
       // The signal aborts only the HTTP request, not an exec credential plugin that runs before it.
       return await Promise.race([result, once(deadline, 'abort').then(() => { throw new Error('timed out') })])
     } catch (error) {

@@ -88,7 +88,7 @@ export class FakeKubernetes {
     const status = { replicas, readyReplicas, updateRevision: this.revision }
     const metadata = this.#describeDeletion('statefulSet')
     const apps = { readNamespacedStatefulSet: async () => ({ metadata, spec: { replicas }, status }) }
-    return run(core as unknown as CoreV1Api, apps as unknown as AppsV1Api, {} as CustomObjectsApi)
+    return run(core as unknown as CoreV1Api, apps as unknown as AppsV1Api, {} as unknown as CustomObjectsApi)
   }
 
   #describeDeletion (object: FakeKubernetes['terminating']): object {

@@ -106,7 +106,7 @@ t.test('a later change in a YAML file is reported until every member has it', as
     await theirs.mustRun('lockkeeper install server')
     await until('a joiner cannot compare the flags', async () => {
       const { last } = await install(fourth, `${dryRun} --client-cert-auth=false`)
-      return last?.code === 'AccessFlagsUnknown' && last.message?.includes('cannot be read')
+      return last?.code === 'AccessFlagsUnknown' && last.message.includes('cannot be read')
     })
   })
 })

@@ -62,7 +62,7 @@ t.test('the commands work through the socket, and a joiner must match the restri
   const server = await serveAttached(t, k0s, socketUrl)
   const directory = await temporaryDirectory(t)
   for (const command of [['status'], ['doctor'], ['defrag'], ['backup', join(directory, 'backup.tgz')]]) {
-    t.match(await lockkeeper(...command, `--data-dir=${server.dataDir}`), { code: 0 }, command[0])
+    t.match(await lockkeeper(...command, `--data-dir=${server.dataDir}`), { code: 0 }, command.join(' '))
   }
 
   const joinArgs = [await createJoinToken(server), '--check', '--name=second', `--data-dir=${directory}/member`,

@@ -112,7 +112,7 @@ async function startSshd (controller: Controller, publicKeyPath: string): Promis
 async function buildConfig (hosts: readonly Controller[], keyPath: string, changes: Changes): Promise<string> {
   const example = parse(await readFile(join(REPO_ROOT, 'deploy', 'k0sctl.yaml'), 'utf8')) as Example
   const [model] = example.spec.hosts
-  const apply = { ...model.hooks.apply, before: changes.afterConfiguring === undefined ? [] : [changes.afterConfiguring] }
+  const before = changes.afterConfiguring === undefined ? [] : [changes.afterConfiguring]
   const entries = hosts.map(({ name, address }) => ({
     ...model,
     ssh: { address, keyPath },
@@ -120,7 +120,7 @@ async function buildConfig (hosts: readonly Controller[], keyPath: string, chang
     privateAddress: address,
     files: model.files.map(file => ({ ...file, src: EXECUTABLE })),
     installFlags: model.installFlags.map(flag => [flag, ...UNUSED_COMPONENTS].join(',')),
-    hooks: { ...model.hooks, apply },
+    hooks: { ...model.hooks, apply: { ...model.hooks.apply, before } },
     ...changes.hostFields?.[name]
   }))
   const storage = changes.storage === undefined ? {} : { storage: changes.storage }
