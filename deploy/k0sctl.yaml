@@ -8,7 +8,7 @@ metadata:
   name: k0s-cluster
 spec:
   k0s:
-    version: v1.37.4+k0s.0
+    version: v1.36.3+k0s.2
     # Without a config, k0sctl gives every controller the first one's API address, and all tokens point there.
     config:
       spec:
