@@ -140,8 +140,9 @@ export class Operator {
 
   /** Joins a host again, once its member gives that advice. One that cannot be fenced does so while it runs. */
   async rejoin (host: Host): Promise<void> {
-    // A member without a server learns of a fence when it starts.
-    if (host.isRunning && !hasCaKeys(host)) await this.restart(host)
+    // A member without a server, or under a CA that the restore lacked, looks for its successor when it starts.
+    const getsNoNotice = !hasCaKeys(host) || host.config.ca > this.site.node.config.ca
+    if (host.isRunning && getsNoNotice) await this.restart(host)
     const hasAdvice = (): boolean => host.service?.findLine('To join as a new member') !== undefined
     await until(`${host.name} has exited, or says how to rejoin`, () => !host.isRunning || hasAdvice())
     await host.service?.stop('SIGTERM')
