@@ -40,9 +40,12 @@ export interface ArbiterFacts {
 export const NO_ARBITER_FACTS: ArbiterFacts =
   { nodeUrls: [], idleUrls: [], chosenId: undefined, quorumBlocker: undefined, veto: undefined }
 
+type LocalFacts = Pick<LocalCluster, 'clusterId' | 'ca' | 'cas' | 'peerUrls' | 'lacksMemberList'> &
+  Partial<Pick<LocalCluster, 'history'>>
+
 export interface RestoreFacts extends Survey {
   readonly source: Pick<RestoreSource, 'format' | 'clusterId' | 'cas' | 'memberListAge' | 'copyReason'>
-  readonly local: Pick<LocalCluster, 'clusterId' | 'ca' | 'cas' | 'peerUrls' | 'lacksMemberList'> | undefined
+  readonly local: LocalFacts | undefined
   /** The revision of the local data, if it is known although the local member does not respond. */
   readonly localRevision?: bigint | undefined
   /** The members that a plain snapshot lists. */
@@ -370,7 +373,8 @@ function listSuccessorNotices ({ source, local, clusters }: RestoreFacts): Fence
     const successor = clusters.find(({ clusterId }) => clusterId === notice.supersededBy)
     // `findQuorumBlockers` reports a successor that has quorum, or may have.
     if (successor?.quorum !== 'not-found') continue
-    const isSuperseded = successor.notice !== undefined
+    const isLocalAncestor = local?.history?.some(({ clusterId }) => clusterId === successor.clusterId) === true
+    const isSuperseded = successor.notice !== undefined || isLocalAncestor
     const isKnown = successor.clusterId === local?.clusterId || successor.clusterId === source.clusterId
     if (!isSuperseded && !isKnown) notices.push(notice)
   }

@@ -33,6 +33,16 @@ t.test('a backup is restored while `run` is stopped, and while it is running', {
   t.equal(await running.stop(), 0, 'the same process has served the restored data')
 })
 
+t.test('after two restores, --force suffices for the backup from before both', { skip }, async t => {
+  const node = await RunNode.create(t, 'a')
+  await node.run(['--dev'])
+  const backup = await node.backUp()
+  for (let round = 0; round < 2; round++) t.match(await node.restore('--force', '--from-local-data'), { code: 0 })
+  const restored = await node.restore('--force', '--dry-run', backup)
+  t.equal(restored.code, 0)
+  t.notMatch(restored.stdout + restored.stderr, 'member unfence')
+})
+
 t.test('--keep-token keeps only that token, with its right to the CA keys', { skip }, async t => {
   const node = await RunNode.create(t, 'a')
   const running = await node.run(['--dev'])

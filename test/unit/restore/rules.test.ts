@@ -80,6 +80,9 @@ testBlockers('an earlier restore that the operator may not know of blocks a rest
   'serving': [{ clusters: [superseded, { ...successor, quorum: 'present' }] }, 'ClusterHasQuorum'],
   'beyond the limits of the survey': [{ clusters: [superseded] }],
   'superseded in turn': [{ clusters: [superseded, { ...successor, notice: replaced('b', 'a', 200) }] }],
+  'superseded by the cluster on this host': [{
+    clusters: [superseded, successor], local: { ...cluster({ clusterId: 'c' }), history: [replaced('b', 'c', 200)] }
+  }],
   'this host is in it': [{ clusters: [superseded, successor], local: successor }],
   'the backup is from it': [{ clusters: [superseded, successor], source: { ...ARCHIVE, clusterId: 'b' } }]
 })
