@@ -95,8 +95,13 @@ function passOptionsOn (parent: Command, subcommand: Command): void {
   }
 }
 
+/** Recognizes swapped, missing and doubled letters. */
+function isTypoOf (word: string, command: string): boolean {
+  return Math.abs(word.length - command.length) <= 1 && Array.from(word).every(letter => command.includes(letter))
+}
+
 async function checkDestination (file: string): Promise<void> {
-  if (GUESSED_COMMANDS.includes(file)) {
+  if (GUESSED_COMMANDS.includes(file) || isTypoOf(file, 'list') || isTypoOf(file, 'verify')) {
     throw new UsageError(`unknown command \`backup ${file}\`. The subcommands are \`list\` and \`verify\``,
       { hint: `To save a backup in a file of that name, write ./${file}` })
   }

@@ -25,12 +25,13 @@ t.test('`backup list` and `backup verify` are commands, and take their options o
     lockkeeper('backup', '--json', 'list', `--data-dir=${dataDir}`),
     lockkeeper('backup', 'verify', path, '--json'),
     lockkeeper('backup', 'list', '--no-compare'),
-    lockkeeper('backup', 'ls')
+    lockkeeper('backup', 'ls'),
+    lockkeeper('backup', 'verfy')
   ])
   const { warnings, ...summary } = JSON.parse(verified.stdout) as Record<string, unknown>
   t.match({ ...summary, warnings }, { path, clusterId: /^[0-9a-f]+$/, etcdCaExpiresAt: /^20/, warnings: Array })
   t.same(JSON.parse(listed.stdout), [summary])
-  t.match(refused, [{ code: 2, stderr: './list' }, { code: 2, stderr: './ls' }])
+  t.match(refused, [{ code: 2, stderr: './list' }, { code: 2, stderr: './ls' }, { stderr: './verfy' }])
 })
 
 t.test('`backup FILE` refuses a file system that ignores the mode, before it reads anything', async t => {
