@@ -23,8 +23,8 @@ import type { LocalNode } from './node.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
 import type { Target } from './target.ts'
 
-const ELECTION_HINT = 'If this host is still electing a founder, its `--bootstrap-expect` command prints whom it ' +
-  'waits for. Otherwise, run this command on a node of the cluster'
+const ELECTION_HINT = 'If this host is still electing a founder, `lockkeeper status` shows whom it waits for. ' +
+  'Otherwise, run this command on a node of the cluster'
 
 export interface Cluster extends DoctorContext {
   /** Undefined if this host has no state, and the cluster was specified with --etcd-endpoints. */

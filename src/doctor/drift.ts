@@ -87,7 +87,8 @@ export function formatDriftingMembers ({ members }: Drift): string {
 export function diagnoseDrift (drift: readonly Drift[], remedies?: Remedies): Finding[] {
   return drift.map(entry => {
     const { setting, expected } = entry
-    const lastResort = setting === METRICS_PORT_SETTING
+    const opensPort = setting === METRICS_PORT_SETTING && expected !== fallbackValue(setting)
+    const lastResort = opensPort
       ? 'If the difference remains, check whether another program has that port on the member\'s host.'
       : 'If the difference remains, or another tool runs the member, correct the flag in its configuration.'
     const restart = `${restartHint(remedies)} ${lastResort}`

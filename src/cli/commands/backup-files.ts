@@ -27,6 +27,8 @@ interface ListFlags extends JsonFlag {
   readonly dataDir: string
 }
 
+const NONE_SCHEDULED = 'This node has no scheduled backup. To list other backups, name their directory.'
+
 /** Creates the `backup list` subcommand. */
 export function listBackupsCommand (): Command {
   const command = new ActionCommand('list', { dropPrivileges: 'in-action', checksVolume: true })
@@ -39,7 +41,8 @@ export function listBackupsCommand (): Command {
     const found = directory === undefined ? await listScheduled(flags.dataDir) : await listDirectory(resolve(directory))
     const backups = sortNewestFirst(found)
     for (const { path, error } of backups) if (error !== undefined) printWarning(`${path}: ${error}`)
-    printResult(backups, flags, formatList)
+    const noneFound = directory === undefined ? NONE_SCHEDULED : 'No backups found.'
+    printResult(backups, flags, listed => listed.length === 0 ? noneFound : formatList(listed))
   })
 }
 
@@ -87,7 +90,6 @@ export function verifyBackupCommand (): Command {
 }
 
 function formatList (backups: readonly BackupSummary[]): string {
-  if (backups.length === 0) return 'No backups found.'
   return formatColumns([[...HEADINGS, 'FILE'], ...backups.map(backup => [...toCells(backup), backup.path])])
 }
 

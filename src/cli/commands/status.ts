@@ -79,15 +79,17 @@ export function statusCommand (): Command {
 async function printElection ({ target, json, watch: isWatching }: StatusFlags): Promise<boolean> {
   if ((target.node ?? target.reservedDir ?? target.explicitAccess) !== undefined) return false
   if (await readReport(target.dataDir) === undefined) return false
+  const stop = new AbortController()
   const render = async (): Promise<string> => {
     const report = await readReport(target.dataDir)
+    if (report === undefined) stop.abort()
     const election = report && toElectionStatus(report, Date.now())
     const status = { members: [], stale: true, quorumState: 'unknown', election }
     return formatOutput(status, json === true, ({ election: sanitized }) => {
       return sanitized === undefined ? ELECTION_ENDED : formatElection(sanitized)
     }, isWatching === true ? 0 : 2)
   }
-  if (isWatching === true) return watch(render).then(() => true)
+  if (isWatching === true) return watch(render, stop).then(() => true)
   process.stdout.write(`${await render()}\n`)
   throw new LockkeeperError('this host is not a member of a cluster yet')
 }
@@ -161,12 +163,11 @@ async function printCertificateHint (server: ServerFile): Promise<void> {
 }
 
 /** Prints the output of `render` whenever it changes, until interrupted. Redraws in place on a terminal. */
-async function watch (render: () => Promise<string>): Promise<void> {
-  const interrupted = new AbortController()
-  onInterrupt(() => { interrupted.abort() }, { once: true })
+async function watch (render: () => Promise<string>, stop = new AbortController()): Promise<void> {
+  onInterrupt(() => { stop.abort() }, { once: true })
   const redraw = process.stdout.isTTY ? createLogUpdate(process.stdout) : undefined
   const show = skipRepeats(redraw ?? (output => process.stdout.write(`${output}\n`)))
-  await repeatEvery(WATCH_INTERVAL_MS, interrupted.signal, async () => { show(await render()) })
+  await repeatEvery(WATCH_INTERVAL_MS, stop.signal, async () => { show(await render()) })
   redraw?.done()
 }
 

@@ -37,7 +37,7 @@ function createRemedies (memberDir: MemberDir): Remedies {
     useEtcd: version => `install etcd ${version}`,
     rejoin: replace,
     replace,
-    recoverQuorum: 'restore it (docs/backup.md)',
+    recoverQuorum: 'see "Quorum is lost" in docs/runbooks.md',
     restartMembers: 'restart the controller on each host, one at a time',
     stopNodes: 'stop the controller and its etcd there',
     addFencedNodes: 'stop the controller on each, rename its data directory, and start it with a new token'

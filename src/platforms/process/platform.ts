@@ -68,7 +68,7 @@ function createRemedies (memberDir: MemberDir, command: ProcessCommand, options:
     useEtcd: version => `install etcd ${version} and set LOCKKEEPER_ETCD_BINARY to its path`,
     rejoin: replace,
     replace,
-    recoverQuorum: 'restore it (docs/backup.md)',
+    recoverQuorum: 'see "Quorum is lost" in docs/runbooks.md',
     restartMembers: `restart \`lockkeeper ${command}\` on each host, one at a time`,
     stopNodes: 'stop `lockkeeper` there, and whatever restarts it',
     addFencedNodes: `run \`lockkeeper token create ${formatDataDirOption(memberDir, command)}\`. Then run ` +

@@ -30,7 +30,7 @@ export const SYSTEMD_REMEDIES: Remedies = {
   useEtcd: version => `run \`lockkeeper install member --etcd-version ${version}\` with the same other options`,
   rejoin: () => REPLACE,
   replace: () => REPLACE,
-  recoverQuorum: 'restore it (docs/backup.md)',
+  recoverQuorum: 'see "Quorum is lost" in docs/runbooks.md',
   restartMembers: 'run `lockkeeper install member` on each host, one at a time',
   stopNodes: 'run `systemctl disable --now etcd && sync -f /etc` there, and the same for lockkeeper if it is installed',
   addFencedNodes: 'run `lockkeeper token create`, then `lockkeeper install member --rejoin --token-file -` on each. ' +
