@@ -10,8 +10,8 @@ import { countDisks, findSilentFounder, hasSameTerms, listBallots, listHosts, lo
 import type { BootstrapWindow, ElectionFacts, HostSighting, Sighting, UnverifiedCause, WaitReason } from './rules.ts'
 
 const RUNBOOK = '"If the hosts keep waiting" in docs/autoscaling.md'
-const NEW_ELECTION = 'start a new election: stop all hosts, repeat `lockkeeper token pre-shared` with ' +
-  '--bootstrap-for, and boot hosts with the new files'
+const NEW_ELECTION = 'start a new election: stop all hosts, run `lockkeeper token pre-shared --bootstrap-for 2h` ' +
+  'with your earlier options, and boot hosts with the new files'
 /** A host issues the certificate for its statement once, by the clock that it has then. */
 const CLOCK_HINT = 'Synchronize the clocks, and restart the command on the host whose clock was wrong'
 const PEERS_HINT = 'add --peers with the names or addresses of the hosts themselves'
