@@ -109,6 +109,8 @@ const LOSSES = [
 
 for (const { loss, isKeyKept, cause } of LOSSES) {
   t.test(`a renewal whose response is late does not undo the repair of ${loss}`, async t => {
+    // The first request has to outlast a whole renewal, however long that takes on a busy machine.
+    t.capture(AbortSignal, 'timeout', () => new AbortController().signal)
     const { signer, files, member, context } = await setUp(t, 300)
     const renew = async (): Promise<unknown> =>
       renewCertificate(context.platform, member, 'periodic', assessAddressesLocally)
