@@ -7,7 +7,7 @@ import { withTempDir } from '../../scripts/fetch-etcd.ts'
 import { buildEtcdTools, VERSIONS_DIR } from '../support/etcd-releases.ts'
 import { findTestEtcd } from '../support/etcd.ts'
 import type { Teardown } from '../support/etcd.ts'
-import { REPO_ROOT } from '../support/executable.ts'
+import { buildExecutable, EXECUTABLE, REPO_ROOT } from '../support/executable.ts'
 import { temporaryDirectory } from '../support/server.ts'
 
 /** The commit that a node runs before its upgrade. */
@@ -25,15 +25,17 @@ export interface Programs {
 /** Installs the programs in a temporary directory, so that a build during the run changes nothing. */
 export async function installPrograms (t: Teardown): Promise<Programs> {
   execFileSync('npm', ['run', 'build'], { cwd: REPO_ROOT, stdio: 'pipe' })
+  // The executable needs half the CPU time of `dist/` on Node 20.
+  buildExecutable()
   const directory = await temporaryDirectory(t)
-  const current = join(directory, 'package')
-  for (const name of ['dist', 'package.json']) await cp(join(REPO_ROOT, name), join(current, name), { recursive: true })
-  await cp(join(import.meta.dirname, 'controller.mjs'), join(current, 'controller.mjs'))
-  await symlink(join(REPO_ROOT, 'node_modules'), join(current, 'node_modules'))
+  await cp(EXECUTABLE, join(directory, 'current', 'lockkeeper'))
+  const library = join(directory, 'package')
+  for (const name of ['dist', 'package.json']) await cp(join(REPO_ROOT, name), join(library, name), { recursive: true })
+  await cp(join(import.meta.dirname, 'controller.mjs'), join(library, 'controller.mjs'))
+  await symlink(join(REPO_ROOT, 'node_modules'), join(library, 'node_modules'))
 
   const tools = await buildEtcdTools()
   const links = {
-    'current/lockkeeper': join(current, 'dist', 'lockkeeper.js'),
     'previous/lockkeeper': await buildPreviousRelease(),
     'tools/etcd': await findTestEtcd(),
     'tools/etcdctl': tools,
@@ -46,7 +48,7 @@ export async function installPrograms (t: Teardown): Promise<Programs> {
   }
   return {
     findPath: release => [join(directory, release), join(directory, 'tools'), '/usr/sbin', '/usr/bin'].join(':'),
-    controller: `node ${join(current, 'controller.mjs')}`
+    controller: `node ${join(library, 'controller.mjs')}`
   }
 }
 
