@@ -91,8 +91,10 @@ async function observe<Host extends AuditedHost> (site: AuditedSite<Host>): Prom
 async function checkDoctor<Host extends AuditedHost> (
   site: AuditedSite<Host>, { serving, kept, isWhole }: Observation<Host>, hosts: readonly Host[]
 ): Problem {
-  const keptId = site.readExpectations().clusterId
-  if (serving.size > 0 && kept.length === 0) return `only cluster ${[...serving.keys()].join()} takes writes`
+  const { clusterId: keptId, mayHaveRival } = site.readExpectations()
+  const servingIds = [...serving.keys()].join(', ')
+  if (serving.size > 0 && kept.length === 0) return `only cluster ${servingIds} takes writes`
+  if (serving.size > 1 && !mayHaveRival) return `the clusters ${servingIds} take writes, although one was fenced`
   const reports = await Promise.all(hosts.map(async host => {
     const { code, output } = await site.lockkeeper(host, 'doctor --json')
     return parseDoctorReport(host.name, code, output)

@@ -18,6 +18,8 @@ export interface AuditedHost {
 export interface Expectations {
   /** The cluster that the operator meant to keep. */
   readonly clusterId: string
+  /** Whether another cluster may serve too. Otherwise every cluster that was replaced must stay stopped. */
+  readonly mayHaveRival: boolean
   /** The keys that it has acknowledged, or that a restore has promised to keep. */
   readonly keys: readonly string[]
   /** Directories from `cert issue`, which every host has. */

@@ -54,10 +54,11 @@ function toAuditedSite (operator: Operator): AuditedSite<Host> {
 }
 
 function readExpectations (site: Site): Expectations {
-  const { clusterId, keys, oldestCa, tokens } = site.facts
+  const { clusterId, mayHaveRival = false, keys, oldestCa, tokens } = site.facts
   const findClients = (cas: Iterable<number>): string[] => [...cas].flatMap(ca => findClient(site, ca) ?? [])
   return {
     clusterId,
+    mayHaveRival,
     keys,
     currentClients: findClients(new Set(site.members.map(({ config }) => config.ca))),
     retiredClients: findClients(Array(oldestCa).keys()),

@@ -73,6 +73,7 @@ export const OPERATIONS = {
       await until(`${host.name} is fenced`, () => !host.isRunning)
       await operator.run(host, 'member unfence --yes')
     }
+    site.facts.mayHaveRival = true
     for (const host of running) host.startService()
     await Promise.all(running.map(waitUntilStarted))
   },

@@ -63,6 +63,7 @@ export async function backUp (operator: Operator, args = `${SHARED_DIR}/backup.t
 /** Restores on a host, starts it, and returns the output. The result is not the kept cluster yet. */
 export async function startRestored (operator: Operator, host: Host, args: string): Promise<string> {
   const output = await operator.run(host, `${RESTORE} ${args}`)
+  if (output.includes('cannot be fenced')) operator.site.facts.mayHaveRival = true
   if (host.isRunning) return output
   host.startService()
   await waitUntilStarted(host)

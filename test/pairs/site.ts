@@ -20,6 +20,8 @@ export const GROUP_NAME = 'etcd.example.test'
 export interface Facts {
   /** The cluster that the operator means to keep. */
   clusterId: string
+  /** True if a command has said that it leaves another cluster able to serve. */
+  mayHaveRival?: boolean
   /** The names of the hosts that should be its members. */
   members: string[]
   /** The keys that it must have. */

@@ -54,6 +54,7 @@ async function readExpectations (testbed: Testbed): Promise<Expectations> {
   const hasFirstCa = await testbed.listServingHosts()[0]!.check(`cmp ${MEMBER_DIR}/pki/ca.crt ${CLIENT_DIR}/ca.crt`)
   return {
     clusterId,
+    mayHaveRival: false,
     keys: [KEY],
     currentClients: hasFirstCa ? [CLIENT_DIR] : [],
     retiredClients: hasFirstCa ? [] : [CLIENT_DIR],
