@@ -209,7 +209,10 @@ export async function waitUntilStarted (host: Host): Promise<void> {
 async function describeSite (site: Site, actor: Host): Promise<Map<string, string>> {
   const parts = new Map<string, string>()
   const read = async (name: string): Promise<string> => readFile(actor.locate(name), 'utf8').catch(() => '')
-  for (const name of ['pki/ca.key', 'pki/rotation.json', 'restore.json']) parts.set(name, await read(name))
+  for (const name of ['pki/ca.key', 'restore.json']) parts.set(name, await read(name))
+  const rotation = await read('pki/rotation.json')
+  // A member that has finished deletes its record by itself, once all others have finished too.
+  parts.set('its rotation', /"(?:finished|complete)"/.test(rotation) ? '' : rotation)
   parts.set('its member', String((await read('member.json')).match(/"(clusterId|memberId|phase)": "\w+"/g)))
   const entries = await readdir(actor.locate('etcd')).catch(() => [])
   parts.set('its data', entries.filter(name => name.includes('aside')).join())

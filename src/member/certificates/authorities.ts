@@ -27,6 +27,8 @@ import type { InstalledCa } from './ca-renewal.ts'
 
 const CAS_KEY = 'cas'
 const CALL_OPTIONS = { timeoutMs: COMMAND_TIMEOUT_MS }
+/** Any node's sync may write the key at the same time, including that of the node that has renewed. */
+const MAX_RETRIES = 3
 
 /** The field in a member's report of its flags that holds its `runningCaExpiry`. */
 export const CA_EXPIRY_FIELD = 'ca-expiry'
@@ -150,7 +152,9 @@ async function installLaterVersions (memberDir: MemberDir, bundles: readonly str
  * Installs the CAs that another node has renewed, and publishes those that this one has. Idempotent.
  * @returns true if etcd now has no older version than this member. That needs quorum only after a renewal.
  */
-export async function syncCas (memberDir: MemberDir, store: Store): Promise<EtcdResult<boolean>> {
+export async function syncCas (
+  memberDir: MemberDir, store: Store, retries = MAX_RETRIES
+): Promise<EtcdResult<boolean>> {
   // The nodes then sign with different keys, and would overwrite each other's value.
   if (hasRotationRecord(memberDir)) return ok(false)
   const read = await store.readLocal([{ op: 'get', key: CAS_KEY }], CALL_OPTIONS)
@@ -173,5 +177,6 @@ export async function syncCas (memberDir: MemberDir, store: Store): Promise<Etcd
     compare: [{ key: CAS_KEY, modRevision: pair?.modRevision ?? 0n }],
     success: [{ op: 'put', key: CAS_KEY, value }]
   }, CALL_OPTIONS)
-  return written.ok ? ok(written.value.succeeded) : written
+  if (!written.ok) return written
+  return written.value.succeeded || retries === 0 ? ok(written.value.succeeded) : syncCas(memberDir, store, retries - 1)
 }

@@ -1,5 +1,7 @@
 import t from 'tap'
 import type { Test } from 'tap'
+import { ok } from '../../../../src/lib/etcd.ts'
+import type { Store } from '../../../../src/lib/etcd.ts'
 import {
   readCaExpiry, renewCas, requireCasInstalled, syncCas
 } from '../../../../src/member/certificates/authorities.ts'
@@ -44,6 +46,24 @@ t.test('a renewed CA reaches the other nodes, and no client can undo or forge a 
   await syncCas(second, store)
   await syncCas(keyless, store)
   t.strictSame([await readCaExpiry(second), await readCaExpiry(keyless)], [newExpiry, newExpiry], 'after a replay')
+})
+
+t.test('a renewal is published although other syncs write at the same time', async t => {
+  const { store } = createFakeCluster([])
+  const [first, second] = [await createNode(t, ca.key), await createNode(t, ca.key)]
+  await renewCas(first, undefined)
+  const rivals = [second, first]
+  const contested: Store = Object.assign(Object.create(store) as Store, {
+    async txn (...args: Parameters<Store['txn']>) {
+      const rival = rivals.shift()
+      if (rival !== undefined) await syncCas(rival, store)
+      return store.txn(...args)
+    }
+  })
+  t.same(await syncCas(first, contested), ok(true))
+  t.same(rivals, [], 'both have written first')
+  await syncCas(second, store)
+  t.equal(await readCaExpiry(second), await readCaExpiry(first))
 })
 
 t.test('a repeated bootstrap rejects a --pki-dir that it would ignore', async t => {
