@@ -87,21 +87,13 @@ export default tseslint.config(
   },
   {
     files: ['**/*.ts'],
-    extends: [...tseslint.configs.strictTypeChecked],
+    extends: [...tseslint.configs.strict],
     languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
-    rules: {
-      // Fastify plugins and routes are async by contract, whether they await or not.
-      '@typescript-eslint/require-await': 'off',
-      '@typescript-eslint/restrict-template-expressions': ['error', { allowNumber: true }],
-      '@typescript-eslint/no-confusing-void-expression': ['error', { ignoreArrowShorthand: true }]
-    }
+    // The other rules that need types are in .oxlintrc.json. Oxlint lacks this one.
+    rules: { '@typescript-eslint/no-unused-destructure-type-properties': 'error' }
   },
   {
     files: ['test/**/*.ts'],
-    rules: {
-      // tap's test functions return promises that tap itself awaits.
-      '@typescript-eslint/no-floating-promises': 'off',
-      '@typescript-eslint/no-non-null-assertion': 'off'
-    }
+    rules: { '@typescript-eslint/no-non-null-assertion': 'off' }
   }
 )

@@ -1,6 +1,5 @@
 /** Reads a view for a command, which must not conclude anything from one missed deadline. */
 import { systemClock } from '../lib/clock.ts'
-import type { Clock } from '../lib/clock.ts'
 import type { MemberId } from '../lib/etcd.ts'
 import { STALL_TIMEOUT_MS } from './rules/observe.ts'
 import { assessQuorum, CONNECT_GRACE_MS, listDisconnected, missingVoters } from './rules/quorum.ts'
@@ -33,7 +32,7 @@ export async function readConfirmedView (views: Views, onRetry?: () => void): Pr
  * One view cannot tell the two apart. Nor can it tell a broken link from that of a member that has just started.
  */
 export async function confirmProgress (
-  views: Views, first: ClusterView, clock: Clock = systemClock
+  views: Views, first: ClusterView, clock = systemClock
 ): Promise<ClusterView> {
   const deadlineMs = clock.now() + 2 * STALL_TIMEOUT_MS
   let view = first

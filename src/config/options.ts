@@ -283,7 +283,7 @@ export function defragTimeoutOption (): Option {
 }
 
 /** Returns `/var/lib/lockkeeper` for root, and a subdirectory of the XDG state directory for other users. */
-export function defaultDataDir (env: NodeJS.ProcessEnv, isRoot: boolean = process.getuid?.() === 0): string {
+export function defaultDataDir (env: NodeJS.ProcessEnv, isRoot = process.getuid?.() === 0): string {
   if (isRoot) return '/var/lib/lockkeeper'
   const stateHome = env['XDG_STATE_HOME'] ?? ''
   return join(stateHome.startsWith('/') ? stateHome : join(env['HOME'] ?? homedir(), '.local', 'state'), 'lockkeeper')

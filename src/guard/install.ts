@@ -9,7 +9,6 @@ import { GUARD_DIR, readStartRecord } from '../k0s/record.ts'
 import { readRunningCommand } from '../k0s/status.ts'
 import { isGuardInstalled, readInstallation, readK0sUnit, readServiceSections } from '../k0s/unit.ts'
 import { systemClock } from '../lib/clock.ts'
-import type { Clock } from '../lib/clock.ts'
 import { RefusedError } from '../lib/errors.ts'
 import type { Message } from '../lib/message.ts'
 import { poll } from '../lib/poll.ts'
@@ -91,7 +90,7 @@ async function assessWhileListening (k0sDir: string | undefined, context: PlanCo
 export async function waitForAssessment (
   assessHost: () => Promise<Assessment>,
   { signal, onEvent }: Pick<PlanContext, 'signal' | 'onEvent'>,
-  clock: Clock = systemClock
+  clock = systemClock
 ): Promise<Assessment> {
   const assessment = await assessHost()
   if (isFinal(assessment)) return assessment

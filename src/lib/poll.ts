@@ -42,7 +42,7 @@ export async function pollUntil (isMet: () => boolean | Promise<boolean>, option
 
 /** Runs `action` now and then after every pause of `intervalMs`, until `signal` aborts or `action` throws. */
 export async function repeatEvery (
-  intervalMs: number, signal: AbortSignal, action: () => Promise<unknown>, clock: Clock = systemClock
+  intervalMs: number, signal: AbortSignal, action: () => Promise<unknown>, clock = systemClock
 ): Promise<void> {
   while (!signal.aborted) {
     await action()

@@ -67,7 +67,7 @@ export type EtcdPort = 'peer' | 'client'
 export const PROFILES = { peer: MEMBER_PROFILE, client: CLIENT_PORT_PROFILE } as const
 
 /** Creates a self-signed CA that is valid for ten years. */
-export async function createCa (commonName: string, now: Date = new Date()): Promise<CertifiedKey> {
+export async function createCa (commonName: string, now = new Date()): Promise<CertifiedKey> {
   const keys = await generateKeys()
   const { keyCertSign, cRLSign, digitalSignature } = x509.KeyUsageFlags
   const keyIdentifier = await x509.SubjectKeyIdentifierExtension.create(keys.publicKey)
@@ -90,7 +90,7 @@ export async function createCa (commonName: string, now: Date = new Date()): Pro
  * Reissues a self-signed CA for another ten years, with the same key, subject and extensions. It expires at midnight
  * UTC, so that nodes that renew it on the same day agree.
  */
-export async function reissueCa (ca: CertifiedKey, now: Date = new Date()): Promise<string> {
+export async function reissueCa (ca: CertifiedKey, now = new Date()): Promise<string> {
   const der = new Uint8Array(new X509Certificate(ca.cert).raw)
   const { subjectName, publicKey, notBefore, extensions } = new x509.X509Certificate(der)
   const todayMs = now.getTime() - now.getTime() % DAY_MS
@@ -109,7 +109,7 @@ export async function reissueCa (ca: CertifiedKey, now: Date = new Date()): Prom
  * for a client that trusts either.
  * @param caCert a PEM bundle that begins with the CA to certify
  */
-export async function crossSignCa (caCert: string, signer: CertifiedKey, now: Date = new Date()): Promise<string> {
+export async function crossSignCa (caCert: string, signer: CertifiedKey, now = new Date()): Promise<string> {
   const subject = new X509Certificate(caCert)
   const issuer = new X509Certificate(signer.cert)
   const { subjectName, publicKey } = new x509.X509Certificate(new Uint8Array(subject.raw))
@@ -137,7 +137,7 @@ export async function generateLeafKey (): Promise<string> {
 
 /** Generates a key pair and issues a certificate for it. */
 export async function issueCertificate (
-  ca: Issuer, request: LeafRequest, now: Date = new Date()
+  ca: Issuer, request: LeafRequest, now = new Date()
 ): Promise<CertifiedKey> {
   const key = await generateLeafKey()
   return { cert: await signCertificate(ca, createPublicKey(key), request, now), key }
@@ -164,7 +164,7 @@ export async function createCsr (
  * @returns the PEM certificate, followed by any intermediate CAs
  */
 export async function signCertificate (
-  ca: Issuer, publicKey: KeyObject, request: LeafRequest, now: Date = new Date()
+  ca: Issuer, publicKey: KeyObject, request: LeafRequest, now = new Date()
 ): Promise<string> {
   const issuer = new X509Certificate(ca.cert)
   // Copy the CA's key ID instead of recomputing it (RFC 5280, 4.2.1.2), because the hash varies: Go 1.25 and later use

@@ -3,7 +3,6 @@ import { Gauge } from 'prom-client'
 import type { Registry } from 'prom-client'
 import type { ViewSource } from '../admission/responses.ts'
 import { systemClock } from '../lib/clock.ts'
-import type { Clock } from '../lib/clock.ts'
 import { repeatEvery } from '../lib/poll.ts'
 import { diagnoseNamesake, findNamesakes, readServingId } from '../status/shared-url.ts'
 import type { StartupContext } from './context.ts'
@@ -21,7 +20,7 @@ type Views = Pick<ViewSource, 'latest' | 'outage'>
  */
 export async function monitorSharedUrl (
   context: Pick<StartupContext, 'settings' | 'metrics' | 'logger' | 'shutdownSignal'>, views: Views, ca: string,
-  clock: Clock = systemClock
+  clock = systemClock
 ): Promise<void> {
   const { settings, metrics, logger, shutdownSignal: signal } = context
   const getExternalUrl = (): string | undefined => settings()['external-url']

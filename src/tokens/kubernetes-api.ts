@@ -30,7 +30,7 @@ export function createSecretsClient (kubeconfig: string, timeoutMs?: number): Se
       const metadata = { name, namespace: NAMESPACE }
       const body = { apiVersion: 'v1', kind: 'Secret', type: SECRET_TYPE, metadata, stringData: { ...data } }
       // The client's model classes have no methods, so a plain object is safe here.
-      // eslint-disable-next-line @typescript-eslint/no-unsafe-class-instance-assignment
+      // oxlint-disable-next-line typescript/no-unsafe-class-instance-assignment
       return await call(async api => api.createNamespacedSecret({ namespace: NAMESPACE, body }), 409) !== undefined
     },
     async remove (name) {

@@ -136,7 +136,7 @@ export function describeResponse ({ status, problem: { reason, title = '', detai
 }
 
 /** Parses a Retry-After header, which holds either whole seconds or a date (RFC 9110, section 10.2.3). */
-export function parseRetryAfterMs (header: string | undefined, nowMs: number = Date.now()): number | undefined {
+export function parseRetryAfterMs (header: string | undefined, nowMs = Date.now()): number | undefined {
   if (header === undefined) return undefined
   if (/^\d{1,6}$/.test(header.trim())) return Number(header) * 1_000
   const dateMs = parseTimestamp(header)

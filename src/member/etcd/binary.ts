@@ -96,7 +96,7 @@ export function etcdCacheDir (env: NodeJS.ProcessEnv = process.env): string {
 }
 
 /** Returns Lockkeeper's cache directory. A relative XDG_CACHE_HOME is ignored, as the XDG specification requires. */
-export function cacheRoot (env: NodeJS.ProcessEnv = process.env): string {
+export function cacheRoot (env = process.env): string {
   const xdg = env['XDG_CACHE_HOME'] ?? ''
   if (xdg.startsWith('/')) return join(xdg, 'lockkeeper')
   const home = env['HOME'] ?? ''

@@ -1,5 +1,5 @@
 /** The Kubernetes objects of a release. deploy/helm/lockkeeper/templates/rbac.yaml grants exactly these calls. */
-/* eslint-disable @typescript-eslint/no-unsafe-class-instance-assignment -- The client's models have no methods. */
+/* oxlint-disable typescript/no-unsafe-class-instance-assignment -- The client's models have no methods. */
 import type { V1PersistentVolumeClaimSpec, V1Pod } from '@kubernetes/client-node'
 import { errorMessage } from '../../lib/errors.ts'
 import { connectKubernetes, decodeSecretData } from '../../lib/kubernetes.ts'
@@ -63,7 +63,7 @@ export class ReleaseObjects {
       // The current volumes own the claim, so it outlives the release exactly as long as they do.
       const ownerReferences = (await this.listVolumes())
         .map(({ name, uid }) => ({ apiVersion: 'v1', kind: 'PersistentVolumeClaim', name, uid }))
-      // eslint-disable-next-line @typescript-eslint/no-misused-spread -- As above.
+      // oxlint-disable-next-line typescript/no-misused-spread -- As above.
       const metadata = { ...stored?.metadata, name, ownerReferences }
       const body = { metadata, data: { [CLAIM_KEY]: JSON.stringify(claim) } }
       const written = await this.#call(async core => stored === undefined

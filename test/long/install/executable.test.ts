@@ -11,7 +11,7 @@ import { findTestEtcd } from '../../support/etcd.ts'
 import { buildExecutable, EXECUTABLE, REPO_ROOT } from '../../support/executable.ts'
 import { temporaryDirectory } from '../../support/server.ts'
 
-const run = async (file: string, args: readonly string[], env: NodeJS.ProcessEnv = process.env): Promise<string> =>
+const run = async (file: string, args: readonly string[], env = process.env): Promise<string> =>
   (await promisify(execFile)(file, args, { cwd: REPO_ROOT, env })).stdout
 
 /** Runs `serve`, `token create` and `join` with `program`, as the demo does. */

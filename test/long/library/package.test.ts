@@ -136,7 +136,7 @@ t.test('the package', async t => {
     await cp(join(project, 'node_modules/lockkeeper/examples'), project, { recursive: true })
     const examples = ['server.ts', 'controller.ts']
     for (const file of examples) t.ok((await readFile(join(project, file), 'utf8')).split('\n').length <= 50, file)
-    const tsc = join(ROOT, 'node_modules/.bin/tsc')
+    const tsc = join(ROOT, 'node_modules/typescript/bin/tsc')
     await run(project, tsc, '--strict', '--module', 'nodenext', '--types', 'node', ...examples)
 
     const { pkiDir, api, endpoints, raw } = await startTlsCluster(t)

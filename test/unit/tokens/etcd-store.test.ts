@@ -17,7 +17,7 @@ const { failure: TIMEOUT } = fail('ambiguous', 'timed out after 2000 ms')
 const { failure: NO_QUORUM } = fail('no-quorum', 'etcdserver: request timed out')
 const { key: CA_KEY } = await createCa('test')
 
-function setUp (t: Teardown, clock: Clock = systemClock): { store: MemoryStore, tokens: TokenStore } {
+function setUp (t: Teardown, clock = systemClock): { store: MemoryStore, tokens: TokenStore } {
   const store = createMemoryStore()
   const tokens = createEtcdTokenStore(store, clock, NOOP_LOGGER, CA_KEY)
   t.teardown(() => { tokens.close() })

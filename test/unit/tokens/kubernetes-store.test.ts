@@ -38,7 +38,7 @@ interface Fixture {
   readonly log: readonly string[]
 }
 
-async function setUp (t: Teardown, clock: Clock = fastClock): Promise<Fixture> {
+async function setUp (t: Teardown, clock = fastClock): Promise<Fixture> {
   const kubernetes = await startKubernetes(t, ca)
   const kubeconfig = join(await temporaryDirectory(t), 'admin.conf')
   await kubernetes.writeKubeconfig(kubeconfig)

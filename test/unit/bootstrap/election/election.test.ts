@@ -19,7 +19,6 @@ import { peerName } from '../../../../src/config/parse.ts'
 import { LockkeeperError } from '../../../../src/lib/errors.ts'
 import { findFreePort } from '../../../../src/member/etcd/free-port.ts'
 import { createCa, issueCertificate } from '../../../../src/pki/certificates.ts'
-import type { CertifiedKey } from '../../../../src/pki/certificates.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
 import { until } from '../../../support/until.ts'
 import { collectMalformedFiles } from '../../../support/malformed-files.ts'
@@ -34,7 +33,7 @@ interface Host {
   readonly ballots: BallotStore
 }
 
-async function startHost (t: Test, issuer: CertifiedKey = ca): Promise<Host> {
+async function startHost (t: Test, issuer = ca): Promise<Host> {
   const port = await findFreePort()
   const host = { url: `https://127.0.0.1:${port}`, processId: randomId(), ballots: keepInMemory() }
   t.teardown(await serveStatement({
