@@ -14,6 +14,7 @@ const MAX_REFUSALS = 8
 const MAX_ADVICE_DEPTH = 6
 /** A joiner that waits for one of these needs no operator. */
 const PASSING_REASONS = ['Stabilizing', 'QuorumUnknown', 'Queued']
+const REJOIN_ADVICE = ['To join as a new member', 'To change clusters']
 export const TOKEN_FILE = '/var/lib/token'
 
 /** The printed text that an operator follows, and where it was printed. */
@@ -140,10 +141,14 @@ export class Operator {
 
   /** Joins a host again, once its member gives that advice. One that cannot be fenced does so while it runs. */
   async rejoin (host: Host): Promise<void> {
-    // A member without a server, or under a CA that the restore lacked, looks for its successor when it starts.
+    // A member without a server, or under a CA that the restore lacked, learns of its successor from a new token.
     const getsNoNotice = !hasCaKeys(host) || host.config.ca > this.site.node.config.ca
-    if (host.isRunning && getsNoNotice) await this.restart(host)
-    const hasAdvice = (): boolean => host.service?.findLine('To join as a new member') !== undefined
+    if (host.isRunning && getsNoNotice) {
+      await host.service?.stop('SIGTERM')
+      await this.giveToken(host)
+      host.startService()
+    }
+    const hasAdvice = (): boolean => REJOIN_ADVICE.some(text => host.service?.findLine(text) !== undefined)
     await until(`${host.name} has exited, or says how to rejoin`, () => !host.isRunning || hasAdvice())
     await host.service?.stop('SIGTERM')
     const output = host.service?.output() ?? ''
@@ -169,10 +174,14 @@ export class Operator {
     if (await put(node, key) === facts.clusterId) facts.keys.push(key)
   }
 
-  /** Boots hosts, and waits until each member has started or has exited. */
+  /** Boots hosts, and waits until each member has started or has exited. A former one may find no quorum. */
   async boot (hosts: readonly Host[]): Promise<void> {
     await Promise.all(hosts.map(async host => host.boot()))
-    await Promise.all(hosts.map(waitUntilStarted))
+    const isStranded = (host: Host): boolean =>
+      !this.site.members.includes(host) && host.service?.findLine('NoLeader') !== undefined
+    await Promise.all(hosts.map(async host => {
+      await until(`${host.name} has started`, () => hasStarted(host) || isStranded(host))
+    }))
   }
 
   async restart (host: Host): Promise<void> {
@@ -201,8 +210,12 @@ function isKeptWaiting ({ name, service }: Host): boolean {
   return reason === 'JoinInProgress' ? !detail.includes(name) : !PASSING_REASONS.includes(reason)
 }
 
+function hasStarted (host: Host): boolean {
+  return isUp(host) || !host.isRunning
+}
+
 export async function waitUntilStarted (host: Host): Promise<void> {
-  await until(`${host.name} has started`, () => isUp(host) || !host.isRunning)
+  await until(`${host.name} has started`, () => hasStarted(host))
 }
 
 /** Describes what a refusal must leave alone. What cannot be read is left out. */
