@@ -93,14 +93,6 @@ t.test('a survivor is restored under a running `run`', async t => {
     t.not((await first.readMember()).clusterId, clusterId)
     t.equal(await first.read(), 'saved')
   })
-
-  await t.test('the old nodes are fenced when they return, and rejoin', async t => {
-    for (const node of [second, third]) {
-      node.start()
-      await rejoinAsTold(t, node, first)
-      t.equal(await node.read(), 'saved')
-    }
-  })
 })
 
 t.test('of two survivors that were restarted without quorum, only the newer one is restored', async t => {

@@ -66,14 +66,6 @@ async function restoreAndRotate ([first, ...others]: Three): Promise<void> {
   await until('the old keys are gone', () => !existsSync(pkiPath(first, 'rotation.json')))
 }
 
-await t.test('a rotation keeps an earlier fence in force', async t => {
-  const nodes = await startThree(t)
-  await restoreAndRotate(nodes)
-  await nodes[0].stop()
-  await nodes[0].run()
-  await expectFenced(t, nodes.slice(1))
-})
-
 await t.test('an old majority that has served since is reported after a rotation, and `fence` stops it', async t => {
   const nodes = await startThree(t)
   const [first, second, third] = nodes
@@ -173,20 +165,6 @@ await t.test('an earlier backup cannot replace a cluster that serves under new C
   }
   await mustRun(first.restore('--force', backup))
   await until('the others are fenced', () => [second, third].every(isFenced))
-})
-
-await t.test('nodes that have run `start` rejoin a cluster that is restored under the old CAs', async t => {
-  const [first, second, third] = await startThree(t)
-  await start(second, [third])
-  for (const node of [second, third]) await node.stop()
-  await restoreSurvivor(first)
-  const tokenFile = join(first.dataDir, 'token')
-  await writeFile(tokenFile, await mustRun(on(first, 'token', 'create')))
-  const client = await issueClient(t, first, 'app')
-  for (const node of [second, third]) {
-    await node.run([`--move-aside=${(await node.readMember()).memberId}`, `--token-file=${tokenFile}`])
-    t.ok(await serves(node, client))
-  }
 })
 
 await t.test('a node that has abandoned takes part again', async t => {

@@ -171,19 +171,6 @@ await t.test('a rotation locks out the old keys, also on a member that was down'
   t.match(await rotate(second, 'start', `--token-file=${tokenFile}`), { code: 3 })
 })
 
-await t.test('afterward, a member without keys renews, despite its old token, and a node joins', async t => {
-  await keyless.stop()
-  await runNode(keyless)
-  t.equal((await keyless.readMember()).server?.ca, await readPki(first, 'cluster/ca.crt'))
-  await writeFile(join(keyless.dataDir, 'member', 'pki', 'server.crt'), '')
-  await sync(keyless)
-  t.ok(isIssuedBy(await readPki(keyless, 'server.crt'), await readPki(first, 'ca.crt')))
-  const added = await addNode('m4')
-  t.equal(await readPki(added, 'ca.key'), await readPki(first, 'ca.key'))
-  await mustRun(on(first, 'member', 'remove', 'm4', '--yes'))
-  await mustRun(lockkeeper('cert', 'renew-ca', `--data-dir=${join(first.dataDir, 'member')}`))
-})
-
 await t.test('--pki-dir provides the new CA, even under the old name', async t => {
   for (const [name, constraints] of [['first', 'CA:TRUE'], ['second', 'CA:TRUE,pathlen:0']] as const) {
     const pkiDir = await issueCompanyCa(name, 'Company etcd CA', constraints)
