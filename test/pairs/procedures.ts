@@ -71,9 +71,13 @@ export async function startRestored (operator: Operator, host: Host, args: strin
 }
 
 export async function restore (operator: Operator, host: Host, source: Source): Promise<void> {
+  const { site } = operator
+  // A member under a retired CA cannot verify a second successor. docs/protocol.md lists this gap.
+  const isLockedOut = ({ config }: Host): boolean => config.options !== undefined && config.ca < site.facts.oldestCa
+  if (site.hosts.some(isLockedOut)) site.facts.mayHaveRival = true
   await startRestored(operator, host, source.args)
-  await keepRestored(operator.site, host, source)
-  if (findClient(operator.site, host.config.ca) === undefined) await issueClient(operator)
+  await keepRestored(site, host, source)
+  if (findClient(site, host.config.ca) === undefined) await issueClient(operator)
 }
 
 /** A restore keeps the newer of the host's CA and its source's, and retires all older ones. */

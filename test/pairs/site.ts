@@ -20,7 +20,7 @@ export const GROUP_NAME = 'etcd.example.test'
 export interface Facts {
   /** The cluster that the operator means to keep. */
   clusterId: string
-  /** True if a command has said that it leaves another cluster able to serve. */
+  /** True if an operation has left another cluster that no notice can stop. */
   mayHaveRival?: boolean
   /** The names of the hosts that should be its members. */
   members: string[]
