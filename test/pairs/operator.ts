@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs'
 import { readdir, readFile } from 'node:fs/promises'
 import { formatEtcdctl, KEY_PREFIX, listMembers, put } from '../audit/etcdctl.ts'
 import { parseDoctorReport } from '../audit/rules.ts'
+import { capture } from '../support/capture.ts'
 import { FatalError, until } from '../support/until.ts'
 import type { Host } from './host.ts'
 import { hasCaKeys } from './site.ts'
@@ -14,7 +15,6 @@ const MAX_REFUSALS = 8
 const MAX_ADVICE_DEPTH = 6
 /** A joiner that waits for one of these needs no operator. */
 const PASSING_REASONS = ['Stabilizing', 'QuorumUnknown', 'Queued']
-const REJOIN_ADVICE = ['To join as a new member', 'To change clusters']
 export const TOKEN_FILE = '/var/lib/token'
 
 /** The printed text that an operator follows, and where it was printed. */
@@ -139,23 +139,33 @@ export class Operator {
     throw new Error(`${host.name} cannot join, and \`doctor\` gives no advice that works`)
   }
 
-  /** Joins a host again, once its member gives that advice. One that cannot be fenced does so while it runs. */
+  /** Joins a host again, as its member says once it has exited. */
   async rejoin (host: Host): Promise<void> {
-    // A member without a server, or under a CA that the restore lacked, learns of its successor from a new token.
-    const getsNoNotice = !hasCaKeys(host) || host.config.ca > this.site.node.config.ca
-    if (host.isRunning && getsNoNotice) {
-      await host.service?.stop('SIGTERM')
-      await this.giveToken(host)
-      host.startService()
-    }
-    const hasAdvice = (): boolean => REJOIN_ADVICE.some(text => host.service?.findLine(text) !== undefined)
+    const hasData = existsSync(host.locate('etcd/member'))
+    // A joiner, a member without a server, and one under a CA that the restore lacked may get no notice.
+    const getsNoNotice = !hasData || !hasCaKeys(host) || host.config.ca > this.site.node.config.ca
+    if (host.isRunning && getsNoNotice) return this.#rejoinUnfenced(host)
+    const hasAdvice = (): boolean => host.service?.findLine('To join as a new member') !== undefined
     await until(`${host.name} has exited, or says how to rejoin`, () => !host.isRunning || hasAdvice())
     await host.service?.stop('SIGTERM')
     const output = host.service?.output() ?? ''
     const option = /--move-aside \w+/.exec(output)?.[0]
     if (option !== undefined) return this.join(host, { options: option })
+    if (output.includes('Create a new token')) return this.join(host)
     const directory = /rename (\S+), and start it with a new token/.exec(output)?.[1]
     if (directory === undefined) throw new Error(`${host.name} does not say how to rejoin: ${output.slice(-1_000)}`)
+    return this.#renameAndJoin(host, directory)
+  }
+
+  /** Follows the last message of `restore`. */
+  async #rejoinUnfenced (host: Host): Promise<void> {
+    await host.service?.stop('SIGTERM')
+    if (host.config.program === 'controller') return this.#renameAndJoin(host, host.dataDir)
+    const memberId = capture(/"memberId": "(\w+)"/, await readFile(host.locate('member.json'), 'utf8'))
+    return this.join(host, { options: `--move-aside ${memberId}` })
+  }
+
+  async #renameAndJoin (host: Host, directory: string): Promise<void> {
     await host.mustRun(`mv --backup=numbered -T ${directory} ${directory}.old`)
     return this.join(host)
   }
@@ -174,11 +184,11 @@ export class Operator {
     if (await put(node, key) === facts.clusterId) facts.keys.push(key)
   }
 
-  /** Boots hosts, and waits until each member has started or has exited. A former one may find no quorum. */
+  /** Boots hosts, and waits until each member has started or has exited. A former one may wait forever. */
   async boot (hosts: readonly Host[]): Promise<void> {
     await Promise.all(hosts.map(async host => host.boot()))
     const isStranded = (host: Host): boolean =>
-      !this.site.members.includes(host) && host.service?.findLine('NoLeader') !== undefined
+      !this.site.members.includes(host) && findWait(host) !== undefined
     await Promise.all(hosts.map(async host => {
       await until(`${host.name} has started`, () => hasStarted(host) || isStranded(host))
     }))
@@ -201,10 +211,16 @@ function isUp (host: Host): boolean {
   return host.isRunning && hasLogged(hasCaKeys(host) && host.config.program === 'node' ? 'ready' : 'member-voter')
 }
 
-function isKeptWaiting ({ name, service }: Host): boolean {
+/** Returns the last line in which a host's program says that it waits. */
+function findWait ({ service }: Host): string | undefined {
+  return service?.findLine('"etcd-not-ready"') ?? service?.findLine('"member-waiting"')
+}
+
+function isKeptWaiting (host: Host): boolean {
+  const { name, service } = host
   const admission = service?.findLine('"member-admitted"') ?? service?.findLine('"member-voter"')
   if (service === undefined || admission !== undefined) return false
-  const line = service.findLine('"etcd-not-ready"') ?? service.findLine('"member-waiting"')
+  const line = findWait(host)
   if (line === undefined) return false
   const { reason, detail } = JSON.parse(line) as { reason: string, detail: string }
   return reason === 'JoinInProgress' ? !detail.includes(name) : !PASSING_REASONS.includes(reason)

@@ -72,7 +72,7 @@ function createRemedies (memberDir: MemberDir, command: ProcessCommand, options:
     restartMembers: `restart \`lockkeeper ${command}\` on each host, one at a time`,
     stopNodes: 'stop `lockkeeper` there, and whatever restarts it',
     addFencedNodes: `run \`lockkeeper token create ${formatDataDirOption(memberDir, command)}\`. Then run ` +
-      `\`lockkeeper ${command} --move-aside ID --token-file -\` on each, with its usual options and the ID that it ` +
-      'logs. If a host\'s address has changed, add --peer-url with its new URL'
+      `\`lockkeeper ${command} --move-aside ID --token-file -\` on each, with its usual options and the memberId ` +
+      'in its member.json. If a host\'s address has changed, add --peer-url with its new URL'
   }
 }
