@@ -176,6 +176,12 @@ async function readKeeper (cluster: Cluster): Promise<Keeper> {
   const ca = await readSigningCa(memberDir)
   const view = await readViewOrFail(cluster)
   await requireQuorum(cluster)
+  const [alarm] = view.alarms
+  // This cluster could not store the fence, and the other may be the only one that takes writes.
+  if (alarm !== undefined) {
+    throw new RefusedError(`refusing to fence: this cluster has an active ${alarm} alarm, and takes no writes`,
+      { hint: alarm === 'NOSPACE' ? 'First run `lockkeeper defrag`' : 'Run `lockkeeper doctor`' })
+  }
   return { memberDir, ca, member: { ...stored, clusterId: hexId(memberId(view.clusterId)) } }
 }
 
