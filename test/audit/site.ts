@@ -10,7 +10,7 @@ export interface AuditedHost {
   readonly name: string
   readonly address: string
   readonly memberDir: string
-  /** Runs a shell command. `etcdctl` and `curl` are on the PATH. */
+  /** Runs a command in bash. `etcdctl` and `curl` are on the PATH. */
   run: (command: string) => Promise<CommandResult>
 }
 

@@ -1,5 +1,6 @@
 /** Ends a soak run with the audit that also ends each cell of the table of pairs. */
 import { errorMessage } from '../../src/lib/errors.ts'
+import { quoteShellArg } from '../../src/lib/sanitize.ts'
 import { audit } from '../audit/audit.ts'
 import { KEY_PREFIX } from '../audit/etcdctl.ts'
 import type { AuditedHost, Expectations } from '../audit/site.ts'
@@ -45,7 +46,7 @@ export async function runAudit (testbed: Testbed): Promise<void> {
 }
 
 function toAuditedHost ({ name, address, run }: Machine): AuditedHost {
-  return { name, address, memberDir: MEMBER_DIR, run }
+  return { name, address, memberDir: MEMBER_DIR, run: async command => run(`bash -c ${quoteShellArg(command)}`) }
 }
 
 /** A rotation retires the first client's CA, and the restore of an early backup may bring it back. */
