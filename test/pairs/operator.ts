@@ -147,6 +147,8 @@ export class Operator {
     if (host.isRunning && getsNoNotice) return this.#rejoinUnfenced(host)
     const hasAdvice = (): boolean => host.service?.findLine('To join as a new member') !== undefined
     await until(`${host.name} has exited, or says how to rejoin`, () => !host.isRunning || hasAdvice())
+    // A member that learns of its removal while it runs exits as after `leave`. Its next start is refused.
+    if (host.service?.findLine('"member-left"') !== undefined) await this.restart(host)
     await host.service?.stop('SIGTERM')
     const output = host.service?.output() ?? ''
     const option = /--move-aside \w+/.exec(output)?.[0]
