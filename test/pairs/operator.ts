@@ -142,8 +142,10 @@ export class Operator {
   /** Joins a host again, as its member says once it has exited. */
   async rejoin (host: Host): Promise<void> {
     const hasData = existsSync(host.locate('etcd/member'))
-    // A joiner, a member without a server, and one under a CA that the restore lacked may get no notice.
-    const getsNoNotice = !hasData || !hasCaKeys(host) || host.config.ca > this.site.node.config.ca
+    const { ca } = this.site.node.config
+    const isLockedOut = host.config.ca < ca && host.service?.findLine('NoLeader') !== undefined
+    // No notice may reach a joiner, a member without a server, or one under another CA.
+    const getsNoNotice = !hasData || !hasCaKeys(host) || host.config.ca > ca || isLockedOut
     if (host.isRunning && getsNoNotice) return this.#rejoinUnfenced(host)
     const hasAdvice = (): boolean => host.service?.findLine('To join as a new member') !== undefined
     await until(`${host.name} has exited, or says how to rejoin`, () => !host.isRunning || hasAdvice())
