@@ -12,6 +12,7 @@ import { startCluster } from '../support/etcd.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { writeMemberFile } from '../support/member-file.ts'
+import { createRawClient } from '../support/raw-client.ts'
 import {
   asJoiner, createBearerToken, createJoinToken, lockkeeper, MEMBERS_PATH, readStatus, startCommand, startServer,
   temporaryDirectory
@@ -130,6 +131,16 @@ t.test('a node', async t => {
   await t.test('has its member selected by its own data directory too', async t => {
     t.match(await lockkeeper('member', 'sync', dataDirFlag), { code: 0, stdout: /^The certificate of \S+ is valid/ })
     t.match(await lockkeeper('leave', dataDirFlag, '--name=other'), { code: 1, stderr: /no member was started/ })
+  })
+
+  await t.test('does not stop another cluster while its own is full', async t => {
+    const { endpoints: [endpoint = ''], ca = '', cert = '', key = '' } = (await readServerFile(node.dataDir))!.etcd
+    const { maintenance } = createRawClient(t, endpoint, { ca, cert, key }).client
+    const { header } = await maintenance.status()
+    await maintenance.alarm({ action: 'Activate', alarm: 'Nospace', memberID: header.member_id })
+    const refusal = await lockkeeper('fence', 'abc', '--yes', dataDirFlag)
+    t.match(refusal.stderr, /refusing to fence: .*NOSPACE.*lockkeeper defrag/s)
+    t.not(refusal.code, 0)
   })
 
   await t.test('with a joiner beside it needs an option to leave', async t => {

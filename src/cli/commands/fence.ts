@@ -1,6 +1,7 @@
 /** The commands with which an operator chooses between two clusters: `lockkeeper fence` and `member unfence`. */
 import assert from 'node:assert'
 import type { Command } from 'commander'
+import type { Alarm } from '../../admission/rules/types.ts'
 import { clusterOptions, memberOptions } from '../../config/options.ts'
 import type { ClusterFlags, JoinFlags } from '../../config/options.ts'
 import { hexClusterId, hostName, listOf, path } from '../../config/parse.ts'
@@ -18,6 +19,7 @@ import { prepareOrder, prepareOrders } from '../../member/fencing/orders.ts'
 import type { PreparedOrder } from '../../member/fencing/orders.ts'
 import { deleteConflict, listRecordNotices, putFenceRecord, signRecord } from '../../member/fencing/records.ts'
 import type { ClusterAddresses } from '../../member/fencing/records.ts'
+import { findKeeperBlocker } from '../../member/fencing/rules.ts'
 import { probeQuorum } from '../../member/fencing/state.ts'
 import { requireStopped, stopCluster, toPeerUrls } from '../../member/fencing/stop.ts'
 import type { UnfenceRequest } from '../../member/platform.ts'
@@ -110,7 +112,7 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
   const { isKnown, previous, ...addresses } = await locateTarget(cluster, keeper, clusterId, options)
   const location = addresses.peerUrls.join(', ')
   await options.confirm(`Stop cluster ${clusterId} (${location})? Its data is kept, but not merged.`)
-  await requireQuorum(cluster)
+  await requireWritable(cluster)
 
   const { remedies, recordChoice } = choosePlatform(memberDir)
   // Its members obey different keys if it was in a rotation of its CAs.
@@ -130,7 +132,7 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
     podUrls: choice?.podUrls,
     isAssumedLost,
     async prepareOrders () {
-      await requireQuorum(cluster)
+      await requireWritable(cluster)
       return signNow()
     }
   })
@@ -147,10 +149,9 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
 }
 
 /** A cluster that has been fenced in turn, even during the prompt or between two attempts, must not stop another. */
-async function requireQuorum ({ deps }: Cluster): Promise<void> {
-  if (await probeQuorum(deps.store)) return
-  throw new RefusedError('refusing to fence: cannot confirm that this cluster has quorum',
-    { hint: 'Run `lockkeeper status`' })
+async function requireWritable ({ deps }: Cluster, alarms: readonly Alarm[] = []): Promise<void> {
+  const blocker = findKeeperBlocker({ hasQuorum: await probeQuorum(deps.store), alarms })
+  if (blocker !== undefined) throw new RefusedError(`refusing to fence: ${blocker.summary}`, { hint: blocker.hint })
 }
 
 async function publishNotices (
@@ -158,7 +159,7 @@ async function publishNotices (
   addresses: ClusterAddresses
 ): Promise<void> {
   assert(notice !== undefined)
-  await requireQuorum(cluster)
+  await requireWritable(cluster)
   const record = signRecord(notice, addresses, ca.key, others)
   await saveRecords(memberDir, member, [record])
   const stored = await putFenceRecord(cluster.deps.store, record)
@@ -175,13 +176,7 @@ async function readKeeper (cluster: Cluster): Promise<Keeper> {
   }
   const ca = await readSigningCa(memberDir)
   const view = await readViewOrFail(cluster)
-  await requireQuorum(cluster)
-  const [alarm] = view.alarms
-  // This cluster could not store the fence, and the other may be the only one that takes writes.
-  if (alarm !== undefined) {
-    throw new RefusedError(`refusing to fence: this cluster has an active ${alarm} alarm, and takes no writes`,
-      { hint: alarm === 'NOSPACE' ? 'First run `lockkeeper defrag`' : 'Run `lockkeeper doctor`' })
-  }
+  await requireWritable(cluster, view.alarms)
   return { memberDir, ca, member: { ...stored, clusterId: hexId(memberId(view.clusterId)) } }
 }
 

@@ -5,6 +5,8 @@
  * the two holds. Even then, A's members stop only while B is serving, so that a notice never stops the last cluster.
  * Only an operator's command stops a member regardless, and no command is ever stored for later.
  */
+import type { Alarm } from '../../admission/rules/types.ts'
+import type { Message } from '../../lib/message.ts'
 import type { FenceNotice, FenceReport, ServiceRecord } from '../api/fence-schemas.ts'
 
 /** How long a cluster needs quorum to count as serving. The delay lets a notice reach a rebooted old cluster. */
@@ -101,6 +103,25 @@ export function decideFence (facts: FenceFacts): FenceDecision {
   if (binding !== undefined) return { kind: 'stop', fence: { notice: binding, cause: 'notice' } }
   const notice = findLatest(due)
   return notice === undefined ? { kind: 'undecided' } : { kind: 'report', notice }
+}
+
+/** What is known of the cluster that an operator wants to keep. */
+export interface KeeperFacts {
+  readonly hasQuorum: boolean
+  readonly alarms: readonly Alarm[]
+}
+
+/**
+ * Returns why a cluster may not stop another, if it takes no writes. It could not store the fence, and the other may be
+ * the only one that takes them.
+ */
+export function findKeeperBlocker ({ hasQuorum, alarms }: KeeperFacts): Message | undefined {
+  const describe = (alarm: Alarm): string => `this cluster has an active ${alarm} alarm, and takes no writes`
+  // Under this alarm even reads fail, which looks like lost quorum.
+  if (alarms.includes('CORRUPT')) return { summary: describe('CORRUPT'), hint: 'Run `lockkeeper doctor`' }
+  if (!hasQuorum) return { summary: 'cannot confirm that this cluster has quorum', hint: 'Run `lockkeeper status`' }
+  if (alarms.includes('NOSPACE')) return { summary: describe('NOSPACE'), hint: 'First run `lockkeeper defrag`' }
+  return undefined
 }
 
 /**

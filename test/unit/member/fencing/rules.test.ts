@@ -1,11 +1,11 @@
 import t from 'tap'
 import {
-  assessService, chooseFence, decideFence, findLatest, findUnverifiableRestore, isServingNow, lastIssueTimeMs,
-  latestPastMs, listCurrentSuccessors, listServingSuccessors, NEVER, quorumLossTimeoutMs, supersedeEarlierRestore,
-  timeAfter
+  assessService, chooseFence, decideFence, findKeeperBlocker, findLatest, findUnverifiableRestore, isServingNow,
+  lastIssueTimeMs, latestPastMs, listCurrentSuccessors, listServingSuccessors, NEVER, quorumLossTimeoutMs,
+  supersedeEarlierRestore, timeAfter
 } from '../../../../src/member/fencing/rules.ts'
 import type {
-  Fence, FenceDecision, FenceFacts, QuorumHistory, ServingState
+  Fence, FenceDecision, FenceFacts, KeeperFacts, QuorumHistory, ServingState
 } from '../../../../src/member/fencing/rules.ts'
 import { replaced } from '../notices.ts'
 
@@ -176,4 +176,18 @@ t.test('under a new CA, another restore of a predecessor is found by its claim',
   t.equal(findUnverifiableRestore([own], unrelated), undefined, 'of another predecessor')
   const underSameCa = [replaced('a', 'c', 200)]
   t.equal(findUnverifiableRestore(underSameCa, { servingClusterId: 'b', notices: [other] }), undefined, 'verifiable')
+})
+
+t.test('only a cluster that takes writes may stop another', async t => {
+  t.equal(findKeeperBlocker({ hasQuorum: true, alarms: [] }), undefined)
+  const cases: Record<string, [KeeperFacts, summary: RegExp, hint: RegExp]> = {
+    'without quorum': [{ hasQuorum: false, alarms: [] }, /quorum/, /lockkeeper status/],
+    'full': [{ hasQuorum: true, alarms: ['NOSPACE'] }, /NOSPACE/, /lockkeeper defrag/],
+    'full, without the quorum that defrag needs': [{ hasQuorum: false, alarms: ['NOSPACE'] }, /quorum/, /status/],
+    'corrupt, which also fails reads': [{ hasQuorum: false, alarms: ['CORRUPT'] }, /CORRUPT/, /lockkeeper doctor/],
+    'full and corrupt': [{ hasQuorum: true, alarms: ['NOSPACE', 'CORRUPT'] }, /CORRUPT/, /lockkeeper doctor/]
+  }
+  for (const [name, [facts, summary, hint]] of Object.entries(cases)) {
+    t.match(findKeeperBlocker(facts), { summary, hint }, name)
+  }
 })
