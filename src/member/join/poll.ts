@@ -97,7 +97,8 @@ export function throwIfRefused (response: ApiResponse): void {
     const hint = 'Check that the server\'s URL, with any prefix, leads to Lockkeeper, and not to the join API of k0s'
     throw new ServerRefusal(response, hint)
   }
-  if (status === 401) throw new ServerRefusal(response, 'Create a new token with `lockkeeper token create`')
+  // An application that embeds the API may issue tokens of its own.
+  if (status === 401) throw new ServerRefusal(response, 'Create a new token, such as with `lockkeeper token create`')
   if (status >= 400 && status < 500 && !RETRYABLE_CLIENT_ERRORS.includes(status)) {
     throw new ServerRefusal(response)
   }

@@ -63,7 +63,7 @@ t.test('gives up only for the reasons that the caller names', async t => {
 t.test('fails immediately on a refusal, with the server\'s reason and a one-line message', async t => {
   const cases: ReadonlyArray<readonly [response: StubResponse, code: string, message: RegExp]> = [
     [[400, { reason: 'BadPeerAddress', detail: 'loopback' }], 'BadPeerAddress', /^BadPeerAddress: loopback$/],
-    [[401, 'go away'], 'Refused', /401: go away\. Create a new token with `lockkeeper token create`$/],
+    [[401, 'go away'], 'Refused', /401: go away\. Create a new token, such as with `lockkeeper token create`$/],
     [[403, { reason: 'TokenExhausted', detail: 'no uses left' }], 'TokenExhausted', /^TokenExhausted: no uses left$/],
     [[404, '404 page not found\n'], 'Refused', /not found\. Check that .* leads to Lockkeeper/],
     [[409, { reason: 'NameInUse', detail: 'm2\n\u001b[31mexists' }], 'NameInUse', /^NameInUse: m2 \[31mexists$/]
