@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { formatExpiry } from '../../lib/duration.ts'
 import { RefusedError, UsageError } from '../../lib/errors.ts'
-import { ok } from '../../lib/etcd.ts'
+import { isOutcomeUnknown, ok } from '../../lib/etcd.ts'
 import type { EtcdResult, Store } from '../../lib/etcd.ts'
 import { jsonParser, STRINGS, TEXT } from '../../lib/json.ts'
 import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
@@ -177,6 +177,8 @@ export async function syncCas (
     compare: [{ key: CAS_KEY, modRevision: pair?.modRevision ?? 0n }],
     success: [{ op: 'put', key: CAS_KEY, value }]
   }, CALL_OPTIONS)
-  if (!written.ok) return written
-  return written.value.succeeded || retries === 0 ? ok(written.value.succeeded) : syncCas(memberDir, store, retries - 1)
+  if (written.ok && written.value.succeeded) return ok(true)
+  if (written.ok) return retries === 0 ? ok(false) : syncCas(memberDir, store, retries - 1)
+  // The write may have been applied. Look only once, because without quorum each attempt takes the whole timeout.
+  return retries > 0 && isOutcomeUnknown(written.failure) ? syncCas(memberDir, store, 0) : written
 }

@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { Test } from 'tap'
-import { ok } from '../../../../src/lib/etcd.ts'
+import { fail, ok } from '../../../../src/lib/etcd.ts'
 import type { Store } from '../../../../src/lib/etcd.ts'
 import {
   readCaExpiry, renewCas, requireCasInstalled, syncCas
@@ -64,6 +64,23 @@ t.test('a renewal is published although other syncs write at the same time', asy
   t.same(rivals, [], 'both have written first')
   await syncCas(second, store)
   t.equal(await readCaExpiry(second), await readCaExpiry(first))
+})
+
+t.test('a write without a response is read back, and repeated only once', async t => {
+  const timedOut = fail('ambiguous', 'no response')
+  for (const [isApplied, result, expectedWrites] of [[true, ok(true), 1], [false, timedOut, 2]] as const) {
+    const { store } = createFakeCluster([])
+    let writes = 0
+    const silent: Store = Object.assign(Object.create(store) as Store, {
+      async txn (...args: Parameters<Store['txn']>) {
+        writes += 1
+        if (isApplied) await store.txn(...args)
+        return timedOut
+      }
+    })
+    t.same(await syncCas(await createNode(t, ca.key), silent), result)
+    t.equal(writes, expectedWrites)
+  }
 })
 
 t.test('a repeated bootstrap rejects a --pki-dir that it would ignore', async t => {
