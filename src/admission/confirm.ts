@@ -14,7 +14,7 @@ type Views = Pick<ViewCache, 'refresh'>
 
 /**
  * Returns a fresh view of the cluster, or undefined if etcd is unavailable. After a timeout, it reads again with longer
- * timeouts, and once more if the cluster is merely slow.
+ * timeouts, and once more if the cluster is merely slow, or a member may have stopped during that read.
  * @param onRetry is called before the first read with longer timeouts
  */
 export async function readConfirmedView (views: Views, onRetry?: () => void): Promise<ClusterView | undefined> {
@@ -22,8 +22,8 @@ export async function readConfirmedView (views: Views, onRetry?: () => void): Pr
   if (first !== undefined && !hasTimeout(first)) return confirmProgress(views, first)
   onRetry?.()
   const second = await views.refresh(LONG_TIMEOUT_FACTOR)
-  const isStillSlow = second !== undefined && mayBeOverloaded(second)
-  const last = isStillSlow ? await views.refresh(LONG_TIMEOUT_FACTOR) ?? second : second
+  const isInconclusive = second !== undefined && (mayBeOverloaded(second) || mayHaveStopped(first, second))
+  const last = isInconclusive ? await views.refresh(LONG_TIMEOUT_FACTOR) ?? second : second
   return last && confirmProgress(views, last)
 }
 
@@ -65,4 +65,16 @@ function hasTimeout (view: ClusterView): boolean {
 
 function mayBeOverloaded (view: ClusterView): boolean {
   return assessQuorum(view) === 'unknown' || missingVoters(view).some(({ health }) => health === 'slow')
+}
+
+/** A voter that stops during a probe may respond only to clients, as if its peer URL were wrong. */
+function mayHaveStopped (earlier: ClusterView | undefined, later: ClusterView): boolean {
+  const knownIds = earlier === undefined ? [] : listClientOnlyIds(earlier)
+  return listClientOnlyIds(later).some(id => !knownIds.includes(id))
+}
+
+function listClientOnlyIds (view: ClusterView): MemberId[] {
+  return missingVoters(view)
+    .filter(({ health, status }) => health === 'unreachable' && status !== undefined)
+    .map(({ id }) => id)
 }

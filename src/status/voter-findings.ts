@@ -118,8 +118,9 @@ function diagnoseMissingVoter (
   return createFinding(code, message + cleanupSuffix, advice === undefined ? remediation : advice + impact)
 }
 
-function servesClients ({ alive, status, peerUnreachableForMs }: ObservedMember): boolean {
-  return alive && (status !== undefined || peerUnreachableForMs > 0)
+/** Only the latest probe counts, because the member may have stopped since an earlier one. */
+function servesClients ({ alive, status }: ObservedMember): boolean {
+  return alive && status !== undefined
 }
 
 /**

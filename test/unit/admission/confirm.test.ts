@@ -17,12 +17,15 @@ t.test('a command reads again, with longer timeouts, unless the first view is co
   type Reads = ReadonlyArray<ClusterView | undefined>
   const leaderless = view([m1, m2, m3].map(member => following(member, undefined)), { stale: true })
   const cutOff = view([m1, m2, unreachable(m3)])
+  const clientOnly = view([m1, m2, { ...following(m3, m1), ready: false, peer: 'unreachable', health: 'unreachable' }])
   const cases: Record<string, readonly [reads: Reads, timeoutFactors: readonly number[]]> = {
     'a healthy cluster': [[healthy], [1]],
     'a member that is down': [[view([m1, m2, dead(m3)])], [1]],
     'a majority that is down': [[view([m1, dead(m2), dead(m3)], { stale: true })], [1]],
     'an election': [[leaderless, healthy], [1, 4]],
     'an unreachable member': [[cutOff, cutOff], [1, 4]],
+    'a wrong peer URL': [[clientOnly, clientOnly], [1, 4]],
+    'a slow member that loses power during a probe': [[slow, clientOnly, cutOff], [1, 4, 4]],
     'no response at all': [[undefined, undefined], [1, 4]],
     'a slow read': [[timedOut, timedOut, healthy], [1, 4, 4]],
     'a frozen member': [[slow, slow, slow], [1, 4, 4]]

@@ -121,6 +121,11 @@ t.test('a peer URL at which something else responds is named, with a remedy that
   t.match(finding, { code: 'LearnerStuck', message, remediation: /member remove/ })
 })
 
+t.test('a voter that responded only to clients as it stopped is down, and its peer URL is not blamed', async t => {
+  const stopped = { ...dead(m3), alive: true, status: undefined, peerUnreachableForMs: 200 }
+  t.same(listCodes(view([m1, m2, stopped])), ['MemberDown'])
+})
+
 t.test('the only voter\'s peer URL is reported once if its own host cannot reach it', async t => {
   const moved = { ...following(m1, m1), peer: 'unreachable', isUnreachableLocally: true } as const
   t.same(listCodes(view([moved])), ['PeerUrlUnreachable'])
