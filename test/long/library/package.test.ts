@@ -13,6 +13,8 @@ import { until } from '../../support/until.ts'
 import { startTlsCluster } from './fixtures.ts'
 
 const ROOT = join(import.meta.dirname, '..', '..', '..')
+/** `node_modules/.bin/tsc` may belong to either of the two installed compilers. */
+const TSC = join(ROOT, 'node_modules/typescript/bin/tsc')
 const JOINS_TIMEOUT_MS = 240_000
 const MAX_ERROR_LENGTH = 3_000
 /** The oldest line that etcd3 accepts. It lacks the hook that Lockkeeper's TLS credentials need. */
@@ -90,9 +92,9 @@ t.test('the package', async t => {
     t.not(resolveGrpc('etcd3'), resolveGrpc('lockkeeper'), 'etcd3 has the application\'s copy')
     await cp(join(import.meta.dirname, 'commonjs-app.cts.txt'), join(app, 'app.cts'))
     await writeFile(join(app, 'other.mts'), 'export { joinApi } from \'lockkeeper/fastify\'')
-    const bin = (name: string): string => join(ROOT, 'node_modules/.bin', name)
-    await run(app, bin('tsc'), '--strict', '--module', 'node16', '--types', 'node', 'app.cts', 'other.mts')
-    await run(app, bin('esbuild'), 'app.cts', '--bundle', '--platform=node', '--external:etcd3', '--outfile=bundle.cjs')
+    await run(app, TSC, '--strict', '--module', 'node16', '--types', 'node', 'app.cts', 'other.mts')
+    const esbuild = join(ROOT, 'node_modules/.bin/esbuild')
+    await run(app, esbuild, 'app.cts', '--bundle', '--platform=node', '--external:etcd3', '--outfile=bundle.cjs')
 
     const { pkiDir, tls, endpoints } = await startTlsCluster(t)
     const plain = await startCluster(t)
@@ -136,8 +138,7 @@ t.test('the package', async t => {
     await cp(join(project, 'node_modules/lockkeeper/examples'), project, { recursive: true })
     const examples = ['server.ts', 'controller.ts']
     for (const file of examples) t.ok((await readFile(join(project, file), 'utf8')).split('\n').length <= 50, file)
-    const tsc = join(ROOT, 'node_modules/typescript/bin/tsc')
-    await run(project, tsc, '--strict', '--module', 'nodenext', '--types', 'node', ...examples)
+    await run(project, TSC, '--strict', '--module', 'nodenext', '--types', 'node', ...examples)
 
     const { pkiDir, api, endpoints, raw } = await startTlsCluster(t)
     const url = new URL(await freeUrl('https'))
