@@ -6,6 +6,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { decodeJoinToken, encodeJoinToken } from '../../src/tokens/join-token.ts'
+import { answerPrompt } from '../support/prompt.ts'
 import { commandLine, createJoinToken, lockkeeper, startServer, temporaryDirectory } from '../support/server.ts'
 
 const PROMPT = 'Join token'
@@ -16,17 +17,7 @@ const dataDirFlag = `--data-dir=${join(directory, 'member')}`
 const checkCommand = commandLine(['join', '--check', '--json', '--name=m2', dataDirFlag, '--token-file', '-'])
 
 /** Runs `join --check` on a pseudo-terminal, and types `input` at its prompt. */
-async function typeAtPrompt (input: string): Promise<{ code: unknown, output: string }> {
-  const child = spawn('script', ['-qec', checkCommand.map(arg => `'${arg}'`).join(' '), '/dev/null'])
-  let output = ''
-  child.stdout.on('data', (chunk: Buffer) => {
-    const wasPrompted = output.includes(PROMPT)
-    output += chunk.toString()
-    if (!wasPrompted && output.includes(PROMPT)) child.stdin.write(input)
-  })
-  const [code] = await once(child, 'close') as unknown[]
-  return { code, output }
-}
+const typeAtPrompt = async (input: string) => answerPrompt(checkCommand, PROMPT, async () => input)
 
 t.test('--token-file - reads the token from a pipe', async t => {
   const child = spawn(checkCommand[0]!, checkCommand.slice(1), { stdio: ['pipe', 'ignore', 'inherit'] })

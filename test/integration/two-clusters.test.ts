@@ -12,10 +12,11 @@ import { startCluster } from '../support/etcd.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { writeMemberFile } from '../support/member-file.ts'
+import { answerPrompt } from '../support/prompt.ts'
 import { createRawClient } from '../support/raw-client.ts'
 import {
-  asJoiner, createBearerToken, createJoinToken, lockkeeper, MEMBERS_PATH, readStatus, startCommand, startServer,
-  temporaryDirectory
+  asJoiner, commandLine, createBearerToken, createJoinToken, lockkeeper, MEMBERS_PATH, readStatus, startCommand,
+  startServer, temporaryDirectory
 } from '../support/server.ts'
 import type { Joiner, TestServer } from '../support/server.ts'
 
@@ -133,12 +134,17 @@ t.test('a node', async t => {
     t.match(await lockkeeper('leave', dataDirFlag, '--name=other'), { code: 1, stderr: /no member was started/ })
   })
 
-  await t.test('does not stop another cluster while its own is full', async t => {
+  await t.test('does not stop another cluster if its own is full, or fills up during the prompt', async t => {
     const { endpoints: [endpoint = ''], ca = '', cert = '', key = '' } = (await readServerFile(node.dataDir))!.etcd
     const { maintenance } = createRawClient(t, endpoint, { ca, cert, key }).client
     const { header } = await maintenance.status()
-    await maintenance.alarm({ action: 'Activate', alarm: 'Nospace', memberID: header.member_id })
-    const refusal = await lockkeeper('fence', 'abc', '--yes', dataDirFlag)
+    const fence = ['fence', 'abc', '--host=127.0.0.1', dataDirFlag]
+    const late = await answerPrompt(commandLine(fence), '[y/N]', async () => {
+      await maintenance.alarm({ action: 'Activate', alarm: 'Nospace', memberID: header.member_id })
+      return 'y\n'
+    })
+    t.match(late.output, /refusing to fence: .*NOSPACE/s)
+    const refusal = await lockkeeper(...fence)
     t.match(refusal.stderr, /refusing to fence: .*NOSPACE.*lockkeeper defrag/s)
     t.not(refusal.code, 0)
   })

@@ -1,7 +1,6 @@
 /** The commands with which an operator chooses between two clusters: `lockkeeper fence` and `member unfence`. */
 import assert from 'node:assert'
 import type { Command } from 'commander'
-import type { Alarm } from '../../admission/rules/types.ts'
 import { clusterOptions, memberOptions } from '../../config/options.ts'
 import type { ClusterFlags, JoinFlags } from '../../config/options.ts'
 import { hexClusterId, hostName, listOf, path } from '../../config/parse.ts'
@@ -148,9 +147,11 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
   process.stdout.write(`${outcome} To add its nodes to this cluster, ${remedies.addFencedNodes}.\n`)
 }
 
-/** A cluster that has been fenced in turn, even during the prompt or between two attempts, must not stop another. */
-async function requireWritable ({ deps }: Cluster, alarms: readonly Alarm[] = []): Promise<void> {
-  const blocker = findKeeperBlocker({ hasQuorum: await probeQuorum(deps.store), alarms })
+/** This cluster may be fenced in turn, or raise an alarm, even during the prompt or between two attempts. */
+async function requireWritable ({ deps, views }: Cluster): Promise<void> {
+  const view = await views.refresh()
+  // Check the quorum last, so that it is as recent as possible when an order is sent.
+  const blocker = findKeeperBlocker({ alarms: view?.alarms ?? [], hasQuorum: await probeQuorum(deps.store) })
   if (blocker !== undefined) throw new RefusedError(`refusing to fence: ${blocker.summary}`, { hint: blocker.hint })
 }
 
@@ -176,7 +177,7 @@ async function readKeeper (cluster: Cluster): Promise<Keeper> {
   }
   const ca = await readSigningCa(memberDir)
   const view = await readViewOrFail(cluster)
-  await requireWritable(cluster, view.alarms)
+  await requireWritable(cluster)
   return { memberDir, ca, member: { ...stored, clusterId: hexId(memberId(view.clusterId)) } }
 }
 
