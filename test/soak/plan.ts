@@ -137,7 +137,7 @@ function planTermination (random: Random, hostCount: number, faults: readonly Pl
 }
 
 function planCommand (random: Random, hostCount: number, faults: readonly PlannedFault[]): PlannedCommand {
-  // An operator is most likely to act on the host that is in trouble.
+  // An operator is most likely to act on the host that has a fault.
   const host = random.oneIn(2) ? random.pick(random.pick(faults).hosts) : random.between(0, hostCount - 1)
   return { name: random.pick(COMMAND_NAMES), host, delayMs: random.between(0, 15_000), random: random.fork() }
 }

@@ -86,7 +86,7 @@ t.test('a later change in a YAML file is reported until every member has it', as
 
   const dryRun = `member --dry-run ${await createToken(theirs)} -- --tls-min-version=TLS1.3`
   // The server caches what it has observed.
-  await until('a joiner distrusts the record', async () => {
+  await until('a joiner rejects the record', async () => {
     return (await install(fourth, dryRun)).last?.code === 'AccessFlagsUnknown'
   })
   t.match(await listDifferences(theirs), ['--client-cert-auth'])

@@ -103,7 +103,7 @@ await t.test('a node abandons without its etcd, once the operator has confirmed 
   await until('its progress is deleted', async () => (await listFindings(second)).length === 0)
 })
 
-await t.test('a rotation that nobody has finished can be abandoned', async t => {
+await t.test('a rotation that no node has finished can be abandoned', async t => {
   const ca = await readPki(first, 'ca.crt')
   const oldClient = await readClient(clientDir)
   const tokenFile = await start(first, [keyless])

@@ -43,7 +43,7 @@ t.test('an outage is reported with no more certainty than the evidence gives', a
     'one voter is unreachable': [view([m1, m2, unreachable(m3)]), ['MemberUnreachable'], /may be down, or only/],
     'one has been wiped':
       [view([m1, m2, { ...m3, ready: false, peer: 'uninitialized' }]), ['MemberDown'], /does not have its data/],
-    'a stranger claims to be a wiped one': [
+    'an unverified host claims to be a wiped one': [
       view([m1, m2, { ...m3, ready: false, peer: 'uninitialized', isUnverified: true }]),
       ['MemberUnreachable'],
       /cannot be verified/

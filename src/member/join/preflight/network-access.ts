@@ -24,7 +24,7 @@ interface ConfirmedAccess {
 }
 
 /**
- * Returns the terms, but closed to the network if they let in clients without a certificate and no voter responds.
+ * Returns the terms, but closed to the network if they accept clients without a certificate and no voter responds.
  * @param isServed reports whether another host serves a URL to this one
  */
 export async function confirmNetworkAccess (

@@ -65,9 +65,9 @@ t.test('only a verified peer accepts or rejects a source address', async t => {
   const credentials = { ...await issue(0), ca: ca.cert }
   t.equal(await probeSourceCheck(url, credentials, 10_000), 'rejected')
   t.equal(await probeSourceCheck(url, credentials, 10_000, '127.0.0.2'), 'accepted')
-  const distrustful = { ...credentials, ca: (await createCa('other-ca')).cert }
-  t.equal(await probeSourceCheck(url, distrustful, 10_000), 'unknown')
-  t.equal(await probeSourceCheck(url, distrustful, 10_000, '127.0.0.2'), 'unknown')
+  const withOtherCa = { ...credentials, ca: (await createCa('other-ca')).cert }
+  t.equal(await probeSourceCheck(url, withOtherCa, 10_000), 'unknown')
+  t.equal(await probeSourceCheck(url, withOtherCa, 10_000, '127.0.0.2'), 'unknown')
   t.equal(await probeSourceCheck('https://127.0.0.1:1', credentials, 10_000), 'unknown')
 })
 
