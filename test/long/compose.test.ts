@@ -14,8 +14,8 @@ import { until } from '../support/until.ts'
 const CONTROLLERS = ['controller1', 'controller2']
 const ETCD_BINARIES = ['usr/local/bin/etcd', 'usr/local/bin/etcdctl', 'usr/local/bin/etcdutl']
 const SHARED_LIBRARY = /^lib(?:64)?\/.+\.so\.\d$/
-/** Excludes etcd, whose size depends on ETCD_TAG. The rest takes 123 MB on x64, so an unstripped Node does not fit. */
-const MAX_SIZE_WITHOUT_ETCD_MB = 130
+/** Excludes etcd, whose size depends on ETCD_TAG. The rest takes 132 MB on x64, and 150 MB if Node is not stripped. */
+const MAX_SIZE_WITHOUT_ETCD_MB = 140
 
 interface EtcdctlMember {
   readonly name?: string
