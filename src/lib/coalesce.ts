@@ -14,7 +14,8 @@ export function coalesceReads<T> (
   let lastStartMs = -Infinity
 
   async function runNext (): Promise<T> {
-    await running
+    // If that read fails, its own callers get the error.
+    await running?.catch(() => undefined)
     await clock.sleep(Math.max(0, lastStartMs + minIntervalMs - clock.now()), signal)
     lastStartMs = clock.now()
     queued = undefined
