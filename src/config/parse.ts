@@ -93,6 +93,8 @@ export const listenAddress: OptionParser<ListenAddress> = text => {
 
 /** Accepts an https URL with a valid host and without a login, query or fragment, and strips trailing slashes. */
 export const httpsUrl: OptionParser<string> = text => {
+  // After a path, the rest of a list would pass for more of that path.
+  if (/[,;]\s*https?:\/\//i.test(text)) return rejectValue('Expected one https URL, not a list.')
   const url = URL.canParse(text) ? new URL(text) : undefined
   const isValid = url?.protocol === 'https:' && url.href === url.origin + url.pathname &&
     /^[^\s\p{Cc}]{1,255}$/u.test(text) && /^([\w-]+(\.[\w-]+)*\.?|\[.*\])$/.test(url.hostname)

@@ -12,6 +12,13 @@ t.test('rejects a URL that could not be stored and read back', async t => {
   t.equal(etcdEndpoint('https://[::1]:2379/'), 'https://[::1]:2379')
 })
 
+t.test('a list of URLs is not taken for one URL with a long path', async t => {
+  for (const list of ['https://a.example/etcd,https://b.example/etcd', 'https://a.example/;https://b.example']) {
+    t.throws(() => httpsUrl(list), /not a list/, list)
+  }
+  t.equal(httpsUrl('https://a.example/zones/a,b/'), 'https://a.example/zones/a,b')
+})
+
 t.test('an etcd endpoint may be a TLS socket with an absolute path', async t => {
   for (const url of ['unixs:///run/k0s/etcd/localhost:2379', 'unixs:///etcd.sock', `unixs:///${'a'.repeat(106)}`]) {
     t.equal(etcdEndpoint(url), url)
