@@ -61,7 +61,7 @@ t.test('the package', async t => {
     const linters = join(repo, 'test/long/library/linters')
     await run(linters, 'npm', 'ci', '--ignore-scripts')
     await t.resolves(run(linters, 'node_modules/.bin/publint', '--strict', tarball))
-    await t.resolves(run(linters, 'node_modules/.bin/attw', '--profile', 'node16', tarball))
+    await t.resolves(run(linters, 'node_modules/.bin/attw', tarball))
   })
 
   await t.test('declares the packages that it runs, and inlines none', async t => {
@@ -93,6 +93,9 @@ t.test('the package', async t => {
     await cp(join(import.meta.dirname, 'commonjs-app.cts.txt'), join(app, 'app.cts'))
     await writeFile(join(app, 'other.mts'), 'export { joinApi } from \'lockkeeper/fastify\'')
     await run(app, TSC, '--strict', '--module', 'node16', '--types', 'node', 'app.cts', 'other.mts')
+    // Before TypeScript 6, `--module commonjs` implies this resolution, which ignores the `exports` of a package.
+    const oldResolution = ['--module', 'commonjs', '--moduleResolution', 'node10', '--ignoreDeprecations', '6.0']
+    await run(app, TSC, '--strict', ...oldResolution, '--types', 'node', '--noEmit', 'app.cts')
     const esbuild = join(ROOT, 'node_modules/.bin/esbuild')
     await run(app, esbuild, 'app.cts', '--bundle', '--platform=node', '--external:etcd3', '--outfile=bundle.cjs')
 
