@@ -27,7 +27,7 @@ export type ApiIdentity =
   /** `cert` is the certificate that the API presented, in DER format. See also {@link CLUSTER_ID_HEADER}. */
   | { readonly ok: true, readonly responder: Responder, readonly cert: Buffer, readonly clusterId?: string | undefined }
   /** `hasResponded` is true if something is there, but has the wrong certificate or protocol. */
-  | { readonly ok: false, readonly message: string, readonly hasResponded: boolean }
+  | { readonly ok: false, readonly message: string, readonly hasResponded: boolean, readonly hasTimedOut?: true }
 
 /** Identifies the server from its response to a health check. */
 export function identifyResponder ({ status, headers, cert }: HttpResponse): Responder {
@@ -60,7 +60,10 @@ export async function identifyApi (
     const clusterId = readClusterId(response)
     return { ok: true, responder: identifyResponder(response), cert: response.cert.raw, clusterId }
   } catch (error) {
-    const message = options.signal.aborted ? `no response within ${formatSeconds(timeoutMs)}` : errorMessage(error)
-    return { ok: false, message, hasResponded: !options.signal.aborted && !hasErrorCode(error, ...NETWORK_ERRORS) }
+    if (options.signal.aborted) {
+      const message = `no response within ${formatSeconds(timeoutMs)}`
+      return { ok: false, message, hasResponded: false, hasTimedOut: true }
+    }
+    return { ok: false, message: errorMessage(error), hasResponded: !hasErrorCode(error, ...NETWORK_ERRORS) }
   }
 }

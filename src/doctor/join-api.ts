@@ -17,7 +17,7 @@ import { readMemberFile } from '../member/state/member-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
-import { diagnoseNamesake, findNamesakes } from '../status/shared-url.ts'
+import { diagnoseNamesake, surveySharedUrl } from '../status/shared-url.ts'
 import { listRegisteredUrls, omitUnsafeUrl } from '../tokens/servers.ts'
 import type { DoctorContext } from './context.ts'
 
@@ -83,12 +83,19 @@ async function readTokenTarget (
   return { ca, externalUrl: node.overrides['external-url'] ?? resolveSettings(stored, node.standalone)['external-url'] }
 }
 
-/** Reports the other clusters behind the external URL, if this one has quorum. */
+/** Reports the other clusters behind the external URL, if this one has quorum, and what could not be checked. */
 export async function checkSharedUrl (host: HostState, view: ClusterView, timeoutMs: number): Promise<Finding[]> {
   const target = await readTokenTarget(host, view)
   if (target?.externalUrl === undefined) return []
   const query = { url: target.externalUrl, ca: target.ca, clusterId: hexId(memberId(view.clusterId)) }
-  return (await findNamesakes(query, timeoutMs)).map(namesake => diagnoseNamesake(query, namesake))
+  const { namesakes, gaps } = await surveySharedUrl(query, timeoutMs)
+  const findings = namesakes.map(namesake => diagnoseNamesake(query, namesake))
+  if (gaps.length === 0) return findings
+  const message = `Cannot rule out a second cluster at the external URL ${query.url}: ${gaps.join(', ')}.`
+  const remediation = timeoutMs < API_TIMEOUT_MS
+    ? 'Run `lockkeeper doctor`, which waits longer.'
+    : 'Check that the URL leads only to working servers of this cluster, or run `lockkeeper doctor` on another node.'
+  return [...findings, createFinding('CheckIncomplete', message, remediation)]
 }
 
 /** Checks the URLs that a new token of a standalone cluster lists, apart from that of the local server. */

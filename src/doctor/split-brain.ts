@@ -28,15 +28,27 @@ export interface OtherCluster extends ClusterAddresses, Pick<FenceRecord, 'other
 }
 
 /** Reads the fencing state of the cluster, if it is standalone and the local member responds. */
-export async function readClusterFences ({ node, deps }: DoctorContext, ownId: string): Promise<FenceState> {
+export async function readClusterFences (cluster: DoctorContext, ownId: string): Promise<FenceState> {
+  return await tryReadFences(cluster, ownId) ?? NO_FENCES
+}
+
+async function tryReadFences ({ node, deps }: DoctorContext, ownId: string): Promise<FenceState | undefined> {
   if (node?.standalone !== true || node.memberDir === undefined) return NO_FENCES
-  return await readMemberFences(node.memberDir, { clusterId: ownId }, deps.store) ?? NO_FENCES
+  return readMemberFences(node.memberDir, { clusterId: ownId }, deps.store)
 }
 
 /** Reports the conflicts that the servers have recorded. Contacts no other cluster. */
 export async function diagnoseConflicts (cluster: DoctorContext, view: ClusterView): Promise<Finding[]> {
   const ownId = hexId(memberId(view.clusterId))
-  return (await readClusterFences(cluster, ownId)).conflicts.map(rival => splitBrainFinding(cluster, ownId, rival))
+  const state = await tryReadFences(cluster, ownId)
+  return state?.conflicts.map(rival => splitBrainFinding(cluster, ownId, rival)) ?? diagnoseUnreadFences(view)
+}
+
+/** An outage has a finding of its own. */
+function diagnoseUnreadFences (view: ClusterView | undefined): Finding[] {
+  if (view?.stale !== false) return []
+  return [createFinding('CheckIncomplete', 'Cannot read whether the servers have recorded a split brain.',
+    'Repeat this command. That needs a response from etcd, and the member\'s CA certificate.')]
 }
 
 /**
@@ -60,13 +72,13 @@ async function diagnoseSplitBrain (
   const ownId = view === undefined ? local?.member.clusterId : hexId(memberId(view.clusterId))
   // A fenced member is not running, so it cannot be part of a split brain.
   if (ownId === undefined || survey?.fence !== undefined) return []
-  const state = view === undefined ? NO_FENCES : await readClusterFences(cluster, ownId)
+  const state = view === undefined ? NO_FENCES : await tryReadFences(cluster, ownId)
   let members: ReadonlyArray<Pick<ClusterAddresses, 'peerUrls'>> = []
   if (view !== undefined) members = view.members
   else if (local !== undefined) members = [await readKnownPeers(local.memberDir, local.member)]
   const { notices = [], servingIds = [] } = survey ?? {}
   const successors = { peerUrls: notices.map(({ peerUrl }) => peerUrl) }
-  const rivals = await findOtherClusters(ownId, [...members, successors], state, peerClient)
+  const rivals = await findOtherClusters(ownId, [...members, successors], state ?? NO_FENCES, peerClient)
   // A successor with a new CA cannot be verified at its peer port.
   for (const notice of notices) {
     const { supersededBy: clusterId, peerUrl, hasNewCa } = notice
@@ -74,7 +86,8 @@ async function diagnoseSplitBrain (
     if (!isUnlisted || !servingIds.includes(clusterId)) continue
     rivals.push({ clusterId, peerUrls: [peerUrl], servers: [], notice })
   }
-  return rivals.map(rival => splitBrainFinding(cluster, ownId, rival))
+  const findings = rivals.map(rival => splitBrainFinding(cluster, ownId, rival))
+  return state === undefined ? [...findings, ...diagnoseUnreadFences(view)] : findings
 }
 
 /** Finds the other clusters at the addresses of the members and of the fencing state. Adds the recorded conflicts. */

@@ -4,7 +4,7 @@ import type { Registry } from 'prom-client'
 import type { ViewSource } from '../admission/responses.ts'
 import { systemClock } from '../lib/clock.ts'
 import { repeatEvery } from '../lib/poll.ts'
-import { diagnoseNamesake, findNamesakes, readServingId } from '../status/shared-url.ts'
+import { diagnoseNamesake, readServingId, surveySharedUrl } from '../status/shared-url.ts'
 import type { StartupContext } from './context.ts'
 
 /** Keeps the handshakes away from the start, when joiners are waiting. */
@@ -35,7 +35,7 @@ export async function monitorSharedUrl (
       return
     }
     const query = { url, ca, clusterId }
-    const namesakes = await findNamesakes(query, TIMEOUT_MS)
+    const { namesakes } = await surveySharedUrl(query, TIMEOUT_MS)
     gauge.set(namesakes.length)
     for (const namesake of namesakes.filter(other => !reportedIds.includes(other.clusterId))) {
       const { message, remediation } = diagnoseNamesake(query, namesake)

@@ -27,6 +27,12 @@ export interface Namesake {
   readonly isVerified: boolean
 }
 
+export interface SharedUrlSurvey {
+  readonly namesakes: readonly Namesake[]
+  /** Says for each address that may hide another cluster why that is unknown. */
+  readonly gaps: readonly string[]
+}
+
 export interface SharedUrlQuery {
   readonly url: string
   /** The PEM CA that verifies this cluster's servers. */
@@ -42,24 +48,31 @@ export function readServingId (views: Pick<ViewSource, 'latest' | 'outage'>): st
 }
 
 /** Asks each address of the URL's name for its cluster ID. A silent address is no evidence. Never rejects. */
-export async function findNamesakes (
+export async function surveySharedUrl (
   query: SharedUrlQuery, timeoutMs: number, resolve = resolveHost
-): Promise<Namesake[]> {
-  const addresses = [...new Set(await resolve(urlHost(query.url)))].slice(0, MAX_ADDRESSES)
+): Promise<SharedUrlSurvey> {
+  const host = urlHost(query.url)
+  const addresses = [...new Set(await resolve(host))].slice(0, MAX_ADDRESSES)
+  if (addresses.length === 0) return { namesakes: [], gaps: [`${host} was not resolved`] }
   const connectionsEach = Math.ceil(MIN_CONNECTIONS / addresses.length)
   const targets = addresses.flatMap(address => Array.from({ length: connectionsEach }, () => address))
-  const sightings = await Promise.all(targets.map(async address => probeAddress(query, address, timeoutMs)))
-  return listNamesakes(query.clusterId, sightings.filter(sighting => sighting !== undefined))
+  const results = await Promise.all(targets.map(async address => probeAddress(query, address, timeoutMs)))
+  return {
+    namesakes: listNamesakes(query.clusterId, results.flatMap(({ sighting }) => sighting ?? [])),
+    gaps: [...new Set(results.flatMap(({ gap }) => gap ?? []))]
+  }
 }
 
+/** Returns neither field if no Lockkeeper server is at the address, as when it refuses connections. */
 async function probeAddress (
   { url, ca }: SharedUrlQuery, address: string, timeoutMs: number
-): Promise<Sighting | undefined> {
+): Promise<{ sighting?: Sighting, gap?: string }> {
   const verified = await identifyApi(url, ca, timeoutMs, address)
   // A cluster that was created on its own has other CAs.
   const api = !verified.ok && verified.hasResponded ? await identifyApi(url, undefined, timeoutMs, address) : verified
-  if (!api.ok || api.clusterId === undefined) return undefined
-  return { address, clusterId: api.clusterId, isVerified: verified.ok }
+  if (!api.ok) return api.hasTimedOut === true ? { gap: `${address} gave ${api.message}` } : {}
+  if (api.clusterId !== undefined) return { sighting: { address, clusterId: api.clusterId, isVerified: verified.ok } }
+  return api.responder === 'lockkeeper' ? { gap: `the server at ${address} cannot confirm its cluster` } : {}
 }
 
 /** Groups the sightings of other clusters by their ID, in a stable order. */

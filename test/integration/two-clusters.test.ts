@@ -1,5 +1,8 @@
 /** A host that has known two clusters never uses the state of one for the other. */
+import { once } from 'node:events'
 import { rm } from 'node:fs/promises'
+import { createServer } from 'node:net'
+import type { AddressInfo } from 'node:net'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
@@ -19,6 +22,9 @@ import {
   startServer, temporaryDirectory
 } from '../support/server.ts'
 import type { Joiner, TestServer } from '../support/server.ts'
+import { until } from '../support/until.ts'
+
+const UNCHECKED = 'Cannot rule out a second cluster'
 
 async function startAttached (t: Teardown, dataDir?: string): Promise<TestServer & { readonly endpoint: string }> {
   const { first: { clientUrl: endpoint } } = await startCluster(t)
@@ -37,8 +43,24 @@ t.test('status and doctor report an external URL that leads to another cluster',
   const [other, { first: { clientUrl } }] = await Promise.all([startAttached(t), startCluster(t)])
   const flags = [`--etcd-endpoints=${clientUrl}`, `--external-url=https://127.0.0.1:${other.port}`]
   const server = await startServer(t, { flags })
-  t.match((await readStatus(server)).admission.findings, [{ code: 'ClustersShareUrl', severity: 'error' }])
-  t.match(await lockkeeper('doctor', `--data-dir=${server.dataDir}`), { code: 1, stdout: '[ClustersShareUrl]' })
+  // On a busy machine, the other server may respond too late. Only a command that says so is repeated.
+  const runCheck = async (command: string) => until(`${command} completes its check`, async () => {
+    const result = await lockkeeper(command, `--data-dir=${server.dataDir}`)
+    return !result.stdout.includes(UNCHECKED) && result
+  })
+  t.match(await runCheck('status'), { stdout: '[ClustersShareUrl]' })
+  t.match(await runCheck('doctor'), { code: 1, stdout: '[ClustersShareUrl]' })
+})
+
+t.test('status says that it has not checked an external URL that does not respond', async t => {
+  const silent = createServer(socket => socket.resume().on('error', () => undefined)).listen(0, '127.0.0.1')
+  t.teardown(() => silent.close())
+  await once(silent, 'listening')
+  const { first: { clientUrl } } = await startCluster(t)
+  const externalUrl = `https://127.0.0.1:${(silent.address() as AddressInfo).port}`
+  const server = await startServer(t, { flags: [`--etcd-endpoints=${clientUrl}`, `--external-url=${externalUrl}`] })
+  const { findings } = (await readStatus(server)).admission
+  t.match(findings.find(({ code }) => code === 'CheckIncomplete'), { message: UNCHECKED, remediation: 'doctor' })
 })
 
 t.test('a host with a server for one cluster, and members of two', async t => {

@@ -1,15 +1,16 @@
 import { once } from 'node:events'
 import { createServer } from 'node:https'
+import { createServer as createTcpServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import { TLSSocket } from 'node:tls'
 import { pino } from 'pino'
 import t from 'tap'
-import { CLUSTER_ID_HEADER } from '../../../src/api/identify.ts'
+import { CLUSTER_ID_HEADER, SERVER_NAME } from '../../../src/api/identify.ts'
 import { hexId, memberId } from '../../../src/lib/etcd.ts'
 import { createCa, issueCertificate } from '../../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../../src/pki/certificates.ts'
 import { monitorSharedUrl } from '../../../src/server/shared-url-monitor.ts'
-import { findNamesakes } from '../../../src/status/shared-url.ts'
+import { surveySharedUrl } from '../../../src/status/shared-url.ts'
 import { createTestApp } from '../../support/app.ts'
 import type { Teardown } from '../../support/etcd.ts'
 import { until } from '../../support/until.ts'
@@ -30,7 +31,7 @@ async function serve (t: Teardown, { address, port = 0, issuer = ca, getId }: Fa
   const tls = await issueCertificate(issuer, { commonName: 'api', names: [NAME, address], usages: ['server'] })
   const server = createServer(tls, (request, response) => {
     const id = getId(request.socket instanceof TLSSocket && request.socket.servername)
-    response.writeHead(200, id === undefined ? {} : { [CLUSTER_ID_HEADER]: id }).end()
+    response.writeHead(200, { server: SERVER_NAME, ...id && { [CLUSTER_ID_HEADER]: id } }).end()
   }).listen(port, address)
   t.teardown(() => server.close())
   await once(server, 'listening')
@@ -46,7 +47,7 @@ t.test('each address of the name is asked, and only another cluster\'s ID is evi
   await serve(t, { address: '127.0.1.6', port, getId: () => '$(id)' })
   const query = { url: `https://${NAME}:${port}`, ca: ca.cert, clusterId: 'a' }
   const find = async (...hosts: number[]): Promise<unknown> =>
-    findNamesakes(query, TIMEOUT_MS, async () => hosts.map(host => `127.0.1.${host}`))
+    (await surveySharedUrl(query, TIMEOUT_MS, async () => hosts.map(host => `127.0.1.${host}`))).namesakes
 
   t.same(await find(1, 5, 6, 7), [], 'this cluster, no quorum, a malformed ID and silence')
   t.same(await find(), [], 'a name without addresses')
@@ -60,7 +61,23 @@ t.test('a load balancer with one address is asked several times', async t => {
   const backends = ['a', 'a', 'b', 'a']
   const port = await serve(t, { address: '127.0.0.1', getId: () => backends.pop() })
   const query = { url: `https://127.0.0.1:${port}`, ca: ca.cert, clusterId: 'a' }
-  t.match(await findNamesakes(query, TIMEOUT_MS), [{ clusterId: 'b' }])
+  t.match(await surveySharedUrl(query, TIMEOUT_MS), { namesakes: [{ clusterId: 'b' }], gaps: { length: 0 } })
+})
+
+t.test('an address that may hide another cluster is reported as unchecked', async t => {
+  const survey = async (port: number, addresses: string[], timeoutMs = TIMEOUT_MS): Promise<unknown> => {
+    const query = { url: `https://${NAME}:${port}`, ca: ca.cert, clusterId: 'a' }
+    return (await surveySharedUrl(query, timeoutMs, async () => addresses)).gaps
+  }
+  const silent = createTcpServer(socket => socket.resume().on('error', () => undefined)).listen(0, '127.0.0.1')
+  t.teardown(() => silent.close())
+  await once(silent, 'listening')
+  t.match(await survey((silent.address() as AddressInfo).port, ['127.0.0.1'], 100), [/127.0.0.1 gave no response/])
+
+  const port = await serve(t, { address: '127.0.1.1', getId: () => undefined })
+  t.match(await survey(port, ['127.0.1.1']), [/127.0.1.1 cannot confirm its cluster/])
+  t.match(await survey(port, []), [/was not resolved/])
+  t.same(await survey(port, ['127.0.1.2']), [], 'a refused connection shows that no server is there')
 })
 
 t.test('a server exports its cluster ID, and the number of other clusters', async t => {
