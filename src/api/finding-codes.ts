@@ -16,10 +16,10 @@ export const FINDING_CODES = [
   'MemberSlow', 'MemberUnreachable', 'CpuStarved', 'DiskSlow', 'NetworkSlow', 'RequestsSlow', 'LeaderUnstable',
   'K0sStartRefused', 'ServedAfterRestore', 'NoticeIgnored', 'TimeInFuture', 'MemberStalled', 'DataDiverged',
   'CaExpiring', 'CaNotLoaded', 'InstallIncomplete', 'RestoreIncomplete', 'ClientUrlUnreachable', 'VotersShareNode',
-  'ExternalLearner', 'EndpointsDisagree', 'NoServer', 'ClientTermsDiffer', 'AccessFlagsDiffer', 'K0sStopped',
-  'K0sExiting', 'K0sJoining', 'K0sNotReady', 'K0sTokenIgnored', 'JoinerRefused', 'ClientCertificateExpiring',
-  'EtcdutlMissing', 'VolumeNotWritable', 'UnsafePeerURL', 'ClustersShareUrl', 'CaRotating', 'ClientNotReissued',
-  'SyncStopped'
+  'ExternalLearner', 'EndpointsDisagree', 'NoServer', 'ClientTermsDiffer', 'AccessFlagsDiffer', 'AccessFlagsUnknown',
+  'K0sStopped', 'K0sExiting', 'K0sJoining', 'K0sNotReady', 'K0sTokenIgnored', 'JoinerRefused',
+  'ClientCertificateExpiring', 'EtcdutlMissing', 'VolumeNotWritable', 'UnsafePeerURL', 'ClustersShareUrl', 'CaRotating',
+  'ClientNotReissued', 'SyncStopped'
 ] as const
 
 export type FindingCode = typeof FINDING_CODES[number]

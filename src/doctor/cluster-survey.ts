@@ -51,6 +51,7 @@ import { API_TIMEOUT_MS, checkJoinUrls, checkSharedUrl, diagnoseApi, probeApi } 
 import type { ApiProbeResult } from './join-api.ts'
 import { diagnoseOutage } from './outage.ts'
 import { samplePerformance } from './performance-survey.ts'
+import { checkRecordedFlags } from './recorded-flags.ts'
 import { checkFormerControllers, diagnoseRecovery } from './split-brain.ts'
 
 /** How this host runs its member and its server. */
@@ -125,7 +126,8 @@ async function checkView (
     checkClientUrls(view),
     checkPeerSchemes(view, peerHttp),
     checkSharedUrl(cluster, view, API_TIMEOUT_MS),
-    checkJoinUrls(cluster, view)
+    checkJoinUrls(cluster, view),
+    checkRecordedFlags(cluster, view)
   ])
   // A server on this host has a finding of its own.
   const reliesOnOtherServer = platform !== undefined && cluster.server === undefined

@@ -1,4 +1,5 @@
 /** Keeps the records of the local members' access flags current, for the servers on other hosts. */
+import { existsSync } from 'node:fs'
 import { isDeepStrictEqual } from 'node:util'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { followViews } from '../admission/view.ts'
@@ -18,10 +19,12 @@ export function recordLocalFlags (
 ): void {
   let nextScanMs = 0
   let recorded: unknown
+  let pids: readonly string[] = []
 
   async function scan (view: ClusterView): Promise<void> {
     const local = await readLocalSettingsAsServer(view)
     const running = [...local].map(([id, { pid, accessFlags }]) => ({ id, pid, accessFlags }))
+    pids = running.map(({ pid }) => pid)
     if (isDeepStrictEqual(running, recorded)) return
     for (const record of await listMissingRecords(view, local, store, getCredentials())) {
       const stored = await storeRecord(store, view, record)
@@ -38,7 +41,9 @@ export function recordLocalFlags (
   }
 
   followViews(views, view => {
-    if (performance.now() < nextScanMs) return
+    const hasExited = pids.some(pid => !existsSync(`/proc/${pid}`))
+    if (performance.now() < nextScanMs && !hasExited) return
+    pids = []
     nextScanMs = performance.now() + SCAN_INTERVAL_MS
     scan(view).catch(reportFailure)
   })

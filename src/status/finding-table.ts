@@ -363,6 +363,11 @@ export const FINDINGS = {
     meaning: 'The voters of an attached cluster differ in ' +
       '[an etcd flag that decides who can use them](existing-etcd.md#access-flags).'
   },
+  AccessFlagsUnknown: {
+    severity: 'warning',
+    meaning: 'Joiners will be refused, because ' +
+      '[the members\' flags are unknown](existing-etcd.md#if-the-flags-are-unknown).'
+  },
   K0sStopped: { severity: 'error', meaning: 'The k0s service on this host is stopped.' },
   K0sExiting: {
     severity: 'error',

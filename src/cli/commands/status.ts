@@ -10,6 +10,7 @@ import { checkClientCertificates } from '../../clients/findings.ts'
 import { clusterOptions } from '../../config/options.ts'
 import { checkSharedUrl, probeApi } from '../../doctor/join-api.ts'
 import { diagnoseOutage } from '../../doctor/outage.ts'
+import { checkRecordedFlags } from '../../doctor/recorded-flags.ts'
 import { diagnoseConflicts } from '../../doctor/split-brain.ts'
 import { diagnoseK0s } from '../../guard/diagnosis.ts'
 import { readProtection } from '../../k0s/local-survey.ts'
@@ -42,8 +43,8 @@ import { withTokens } from '../token-store.ts'
 const WATCH_INTERVAL_MS = 500
 /** A name may still list a host that is gone, which must not hold up the status. `doctor` waits longer. */
 const URL_TIMEOUT_MS = 1_000
-/** With --watch, the external URL is checked this often. */
-const URL_INTERVAL_MS = 10_000
+/** With --watch, the external URL and the members' flags are checked this often. */
+const CHECK_INTERVAL_MS = 10_000
 const PAGE_TOKEN_TTL_MS = 12 * 3_600_000
 const ELECTION_ENDED = 'The election has ended. To see the cluster, run this command again.'
 
@@ -98,7 +99,7 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
   const { views, policy, server, node } = cluster
   const platform = node?.memberDir === undefined ? undefined : choosePlatform(node.memberDir)
   const isJson = flags.json === true
-  const recentUrlCheck = createMemo<Promise<Finding[]>>(URL_INTERVAL_MS)
+  const recentChecks = createMemo<Promise<Finding[][]>>(CHECK_INTERVAL_MS)
   const render = async (view: ClusterView | undefined): Promise<string> => {
     if (view === undefined) {
       const diagnosis = await diagnoseOutage(cluster, platform)
@@ -109,9 +110,11 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
     const protection = await readProtection(server, view)
     const protectionReport = protection && reportProtection(protection, view)
     const admission = reportAdmission(view, policy(), protectionReport, platform?.adviseOnAbsence)
+    const checks = await recentChecks(async () =>
+      Promise.all([checkSharedUrl(cluster, view, URL_TIMEOUT_MS), checkRecordedFlags(cluster, view)]))
     const findings = [
       ...await diagnoseConflicts(cluster, view),
-      ...await recentUrlCheck(async () => checkSharedUrl(cluster, view, URL_TIMEOUT_MS)),
+      ...checks.flat(),
       ...admission.findings,
       ...diagnoseMissingServer(view),
       ...await checkClientCertificates(cluster.deps.store, view)
@@ -172,7 +175,7 @@ async function watch (render: () => Promise<string>, stop = new AbortController(
 }
 
 function formatStatus ({ admission, ...membership }: StatusReport): string {
-  const { lock, queue, blocker, findings, protection } = admission
+  const { lock, queue, findings, protection } = admission
   const lines = [formatFailureTolerance(membership), '', formatMemberTable(membership.members)]
   if (protection !== undefined) lines.push(formatProtection(protection))
   if (lock !== null) {
@@ -182,12 +185,14 @@ function formatStatus ({ admission, ...membership }: StatusReport): string {
   for (const entry of admission.replacements) {
     lines.push(`Waiting: ${entry.node}, to replace member ${entry.memberId} ${formatReplacementTime(entry)}`)
   }
-  if (blocker === null) {
-    lines.push(admission.replicas.length === 0 ? 'Admission: closed; no server is connected' : 'Admission: open')
-  } else {
-    lines.push(`Admission: blocked; ${blocker.detail}`)
-  }
-  return [...lines, '', formatFindings(findings)].join('\n')
+  return [...lines, `Admission: ${describeAdmission(admission)}`, '', formatFindings(findings)].join('\n')
+}
+
+function describeAdmission ({ blocker, replicas, findings }: AdmissionStatus): string {
+  if (blocker !== null) return `blocked; ${blocker.detail}`
+  if (replicas.length === 0) return 'closed; no server is connected'
+  const areFlagsUnknown = findings.some(({ code }) => code === 'AccessFlagsUnknown')
+  return areFlagsUnknown ? 'blocked; joiners cannot compare their flags with the members\'' : 'open'
 }
 
 function formatFindings (findings: readonly Finding[]): string {

@@ -69,11 +69,15 @@ export function createAccessReader (store: Store, getCredentials: () => ClientCr
     // The flags of a voter that is down are unknown, and must not stay so once it is back.
     const readyIds = members.filter(member => member.ready && !isPending(member)).map(({ id }) => id)
     const { clientTerms, flagsById } = await memo(async () => observe(members), readyIds)
-    const models = view === undefined ? [] : selectOriginalVoters(view)
-    const originals = models.flatMap(({ id }) => flagsById.get(id) ?? [])
-    const joiners = [...flagsById.values()].filter(flags => !originals.includes(flags))
-    return { clientTerms, accessFlags: [...originals, ...inferRestrictions(originals, joiners)] }
+    return { clientTerms, accessFlags: view === undefined ? [] : selectModelFlags(view, flagsById) }
   }
+}
+
+/** Returns the flags with which a joiner compares its own. */
+export function selectModelFlags (view: ClusterView, flagsById: ObservedAccess['flagsById']): MemberAccessFlags[] {
+  const originals = selectOriginalVoters(view).flatMap(({ id }) => flagsById.get(id) ?? [])
+  const joiners = [...flagsById.values()].filter(flags => !originals.includes(flags))
+  return [...originals, ...inferRestrictions(originals, joiners)]
 }
 
 /**

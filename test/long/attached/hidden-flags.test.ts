@@ -1,6 +1,6 @@
 /**
  * Installs members beside an etcd that is configured through the environment or a YAML file, whose access flags only
- * `install server` can read. Requires root, iproute2, systemd and curl.
+ * a server on its host can read. Requires root, iproute2, systemd and curl.
  */
 import { join } from 'node:path'
 import t from 'tap'
@@ -86,20 +86,30 @@ t.test('a later change in a YAML file is reported until every member has it', as
 
   const dryRun = `member --dry-run ${await createToken(theirs)} -- --tls-min-version=TLS1.3`
   // The server caches what it has observed.
-  await until('a joiner rejects the record', async () => {
-    return (await install(fourth, dryRun)).last?.code === 'AccessFlagsUnknown'
-  })
-  t.match(await listDifferences(theirs), ['--client-cert-auth'])
-
-  await theirs.mustRun('lockkeeper install server')
-  const refusal = await until('a joiner compares the new flags', async () => {
+  const refusal = await until('a joiner compares the new flags, without another install', async () => {
     return findRemedy((await install(fourth, dryRun)).last?.message ?? '')
   })
+  t.match(await listDifferences(theirs), ['--client-cert-auth'])
   t.same(refusal, ['--client-cert-auth=false'])
+  await until('the server has renewed the record', async () => (await listDifferences(second)).length > 0)
   t.match(await listDifferences(second), ['--client-cert-auth'])
 
   for (const machine of [second, third]) await machine.mustRun('lockkeeper install member -- --client-cert-auth=false')
   await until('the members agree', async () => (await listDifferences(theirs)).length === 0)
+
+  await t.test('status and doctor report a record that the server cannot renew', async t => {
+    const dropIn = '/etc/systemd/system/lockkeeper.service.d/zz-restricted.conf'
+    await theirs.mustRun(`printf '[Service]\\nCapabilityBoundingSet=~CAP_SYS_PTRACE\\n' > ${dropIn}
+      systemctl daemon-reload && systemctl restart lockkeeper && sleep 2 && systemctl restart etcd`)
+    await until('a joiner rejects the record', async () => {
+      return (await install(fourth, dryRun)).last?.code === 'AccessFlagsUnknown'
+    })
+    t.match(await theirs.mustRun('lockkeeper status'), /Admission: blocked.*AccessFlagsUnknown.*install server/s)
+    t.ok((await readFindings(theirs)).some(({ code }) => code === 'AccessFlagsUnknown'))
+    await theirs.mustRun('lockkeeper install server')
+    t.notMatch(await theirs.mustRun('lockkeeper status'), 'AccessFlagsUnknown')
+    await theirs.mustRun(`rm ${dropIn} && systemctl daemon-reload && systemctl restart lockkeeper`)
+  })
 
   await t.test('an unrecognized TLS key makes the recorded flags unknown', async () => {
     await theirs.mustRun('echo \'ClientTLSInfo: { ServerName: etcd }\' >> /etc/etcd.conf && systemctl restart etcd')

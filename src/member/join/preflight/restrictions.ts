@@ -14,6 +14,11 @@ export interface KnownRestrictions {
   readonly requiredFlags: readonly string[] | undefined
 }
 
+type RestrictionDoubt =
+  | { readonly kind: 'allowed-cn' }
+  /** `cause` completes the sentence "their flags …". */
+  | { readonly kind: 'unknown', readonly flags: readonly string[], readonly cause: string }
+
 const GUIDE = 'See "If the flags are unknown" in docs/existing-etcd.md'
 /** Stands in a remedy for a value that only the operator knows. */
 const VALUE_PLACEHOLDER = 'VALUE'
@@ -37,26 +42,34 @@ export function findMissingRestrictions (
 }
 
 /**
- * Explains that the cluster may have one of the `undecided` restrictions. An outdated record shows nothing, because
+ * Finds out why the cluster may have one of the `undecided` restrictions. An outdated record shows nothing, because
  * adding a revocation list takes a restart.
  * @returns undefined if all are known, or the operator has decided for the cluster
  */
-export function explainUnknownRestrictions (
+export function findRestrictionDoubt (
   { members, requiredFlags }: KnownRestrictions, undecided: readonly string[]
-): string | undefined {
+): RestrictionDoubt | undefined {
   if (requiredFlags !== undefined) return undefined
   const limitsClientNames = members.some(({ flags }) => (flags[CLIENT_ALLOWED_CN] ?? '') !== '')
-  if (limitsClientNames && undecided.includes('client-cert-allowed-hostname')) {
+  if (limitsClientNames && undecided.includes('client-cert-allowed-hostname')) return { kind: 'allowed-cn' }
+  const isKnown = (name: string): boolean => members.some(({ flags, isCurrent }) => isCurrent && name in flags)
+  const flags = undecided.filter(name => !isKnown(name))
+  if (flags.length === 0) return undefined
+  const isOutdated = members.some(({ isCurrent }) => !isCurrent)
+  return { kind: 'unknown', flags, cause: isOutdated ? 'may have changed since they were recorded' : 'cannot be read' }
+}
+
+/** Explains a {@link RestrictionDoubt} to a joiner, if there is one. */
+export function explainUnknownRestrictions (
+  known: KnownRestrictions, undecided: readonly string[]
+): string | undefined {
+  const doubt = findRestrictionDoubt(known, undecided)
+  if (doubt === undefined) return undefined
+  if (doubt.kind === 'allowed-cn') {
     return 'the other members accept only the clients in `allowed-cn` of their YAML file, and etcd has no flag that ' +
       `would do the same on this member. ${GUIDE}`
   }
-  const isKnown = (name: string): boolean => members.some(({ flags, isCurrent }) => isCurrent && name in flags)
-  const unknown = undecided.filter(name => !isKnown(name))
-  if (unknown.length === 0) return undefined
-  const cause = members.every(({ isCurrent }) => isCurrent)
-    ? 'their flags cannot be read'
-    : 'their flags may have changed since they were recorded'
-  return `this member could accept a certificate that the others reject, because ${cause}. Check ` +
-    `them for ${nameFlags(unknown)}. Only if they use none of these, run ` +
+  return `this member could accept a certificate that the others reject, because their flags ${doubt.cause}. Check ` +
+    `them for ${nameFlags(doubt.flags)}. Only if they use none of these, run ` +
     `\`lockkeeper settings set required-access-flags=none\` on a server's host. ${GUIDE}`
 }

@@ -1,4 +1,4 @@
-/** Records the local members' access flags during the install, because the service may not read other processes. */
+/** Records the local members' access flags during the install, so that a join can follow it at once. */
 import type { ClusterView } from '../../../admission/rules/types.ts'
 import { withEtcd } from '../../../etcd/connect.ts'
 import type { EtcdOptions } from '../../../etcd/connect.ts'

@@ -13,9 +13,11 @@ t.test('the units read the files that the installer writes', async t => {
   for (const role of ['server', 'member'] as const) t.match(UNIT_TEXTS[role].unit, ` --config=${configPath(role)}`)
 })
 
-t.test('runs only an attached server as root, limited to CAP_DAC_READ_SEARCH', async t => {
+t.test('runs only an attached server as root, limited to reading files and etcd\'s process', async t => {
   t.match(formatDropIn({ role: 'server', dataDir: SERVICES.server.dataDir, isAttached: true }),
-    /^User=root$[^]*^CapabilityBoundingSet=CAP_DAC_READ_SEARCH$/m)
+    /^User=root$[^]*^CapabilityBoundingSet=CAP_DAC_READ_SEARCH CAP_SYS_PTRACE$/m)
+  t.match(formatDropIn({ role: 'server', dataDir: SERVICES.server.dataDir, isAttached: true, isK0s: true }),
+    /^CapabilityBoundingSet=~CAP_SYS_PTRACE$/m)
   t.match(UNIT_TEXTS.server.unit, /^User=lockkeeper$[^]*^CapabilityBoundingSet=$/m)
   t.notMatch(formatDropIn({ role: 'server', dataDir: '/srv/lockkeeper' }), 'User=')
 })
