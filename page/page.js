@@ -37,7 +37,7 @@ const sections = new Map()
 let heartbeat
 /** Why the page has no event stream. Empty while it has one, and during the first attempt. */
 let failure = ''
-/** @type {{ template: string, cause: string } | undefined} What /readyz reports, unless the server is ready. */
+/** @type {{ template: string, cause: string } | undefined} What /readyz reports, unless all is well. */
 let outage
 /** What became of the last token or link. */
 let notice = { text: '', at: now() }
@@ -418,6 +418,8 @@ async function checkReadiness () {
   try {
     const response = await fetch('/readyz', { signal: AbortSignal.timeout(MAX_SILENCE_MS), cache: 'no-store' })
     const detail = /^\[-\]etcd failed: (.*)$/m.exec(await response.text())?.[1]
+    const alarm = response.headers.get('lockkeeper-alarm')
+    if (alarm !== null && response.ok) return { template: 'alarm', cause: `etcd has an active ${alarm} alarm.` }
     if (response.ok) return undefined
     const template = response.headers.get('lockkeeper-reason') === 'NoQuorum' ? 'no-quorum' : 'unknown'
     return { template, cause: describeResponse(response, detail) }

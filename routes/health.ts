@@ -1,6 +1,6 @@
 /** GET /livez, /readyz and /healthz: health checks for load balancers. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { CLUSTER_ID_HEADER, REASON_HEADER, SERVER_NAME } from '../src/api/identify.ts'
+import { ALARM_HEADER, CLUSTER_ID_HEADER, REASON_HEADER, SERVER_NAME } from '../src/api/identify.ts'
 import { HealthQuery, plainText } from '../src/api/schemas.ts'
 import { readServingId } from '../src/status/shared-url.ts'
 
@@ -24,6 +24,9 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       const outage = checksEtcd ? app.joinServices.admission.views.outage() : undefined
       const etcdError = outage?.detail
       if (outage !== undefined) void reply.header(REASON_HEADER, outage.reason)
+      // No token can be created during an alarm, so the status page must be able to show it without one.
+      const alarm = checksEtcd ? app.joinServices.admission.views.latest()?.alarms[0] : undefined
+      if (alarm !== undefined) void reply.header(ALARM_HEADER, alarm)
       const clusterId = readServingId(app.joinServices.admission.views)
       if (clusterId !== undefined) void reply.header(CLUSTER_ID_HEADER, clusterId)
       void reply.status(etcdError === undefined ? 200 : 503).type('text/plain').header('server', SERVER_NAME)

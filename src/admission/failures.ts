@@ -14,7 +14,7 @@ const WAITS_BY_FAILURE: Readonly<Partial<Record<FailureKind, readonly [reason: R
   'ambiguous': ['EtcdUnreachable', 'etcd did not respond'],
   'learner-endpoint': ['EtcdUnreachable', 'this etcd member is still a learner (see `lockkeeper status` on a voter)'],
   'endpoints-disagree': ['EndpointsDisagree', 'cannot choose a cluster'],
-  'no-space': ['Alarm', 'etcd is out of space (NOSPACE) and rejects writes (see `lockkeeper defrag`)'],
+  'no-space': ['Alarm', 'etcd is out of space (NOSPACE) and rejects writes (see `lockkeeper status`)'],
   'corrupt': ['Alarm', 'etcd has an active CORRUPT alarm'],
   'lease-not-found': ['JoinInProgress', 'a lease has expired'],
   'overloaded': ['EtcdBusy', 'etcd is overloaded'],

@@ -212,7 +212,7 @@ function explainLockFailure (view: ClusterView, member: ObservedMember, failure:
   if (failure.kind !== 'no-space' || member.alive) return failureToWait(failure)
   const command = view.isK0s ? '`k0s etcd leave --peer-address HOST`' : `\`etcdctl member remove ${hexId(member.id)}\``
   return mustWait('Alarm', 'etcd cannot store the join lock during a NOSPACE alarm. If the member is permanently ' +
-    `lost, run ${command}, then \`lockkeeper defrag\`. See "The database is full" in docs/runbooks.md`)
+    `lost, run ${command}, then follow \`lockkeeper status\`. See "The database is full" in docs/runbooks.md`)
 }
 
 /**

@@ -10,6 +10,8 @@ export const SERVER_NAME = 'lockkeeper'
 export const REASON_HEADER = 'lockkeeper-reason'
 /** The header in which a health check gives the hexadecimal cluster ID, while etcd confirms its quorum. */
 export const CLUSTER_ID_HEADER = 'lockkeeper-cluster-id'
+/** The header in which a readiness check names an active alarm of etcd, which does not fail that check. */
+export const ALARM_HEADER = 'lockkeeper-alarm'
 const TIMEOUT_MS = 2_000
 const NETWORK_ERRORS = [
   'EACCES', 'EADDRNOTAVAIL', 'EAI_AGAIN', 'ECONNREFUSED', 'ECONNRESET', 'EHOSTUNREACH', 'ENETUNREACH', 'ENOTFOUND',

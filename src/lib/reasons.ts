@@ -255,7 +255,7 @@ export const REASONS = {
     title: 'etcd has an active alarm',
     meaning: 'The database is full (NOSPACE), or the data is inconsistent between members (CORRUPT).',
     retryAfter: 60,
-    remediation: 'For NOSPACE, run `lockkeeper defrag`. For CORRUPT, see the etcd documentation on data corruption.'
+    remediation: 'On a member, `lockkeeper status` names the next step.'
   },
   Defragmenting: {
     status: 503,

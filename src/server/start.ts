@@ -14,6 +14,7 @@ import type { Result } from '../lib/result.ts'
 import { fingerprint } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { diagnoseEtcdVersion } from '../status/cluster-findings.ts'
+import { diagnoseAlarms } from '../status/database.ts'
 import { createFinding, unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { createMetrics } from '../status/metrics.ts'
@@ -46,7 +47,7 @@ export interface RunningServer {
   /** Creates a join token that is valid for one hour. */
   readonly createJoinToken: () => Promise<Result<{ token: string }>>
   readonly etcdEndpoints: readonly string[]
-  /** Set if etcd was unavailable at startup. */
+  /** Set if etcd could not take a new member at startup. */
   readonly etcdFinding: Finding | undefined
   /** See `BackendMember.changed`. Undefined with --etcd-endpoints. */
   readonly memberChanged: Promise<void> | undefined
@@ -156,7 +157,7 @@ function findEtcdProblem (views: ViewSource, hasOwnMember: boolean): Finding | u
   // One read that has timed out does not show that members cannot join.
   if (outage !== undefined && outage.reason !== 'QuorumUnknown') return unavailableFinding(outage)
   const view = views.latest()
-  return view && diagnoseEtcdVersion(view)[0]
+  return view && [...diagnoseAlarms(view), ...diagnoseEtcdVersion(view)][0]
 }
 
 function usesTls ({ peerUrls, clientUrls }: Member): boolean {

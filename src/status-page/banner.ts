@@ -11,6 +11,7 @@ import type { ProtectionReport } from '../status/report.ts'
 import { renderText } from './text.ts'
 
 export const UNKNOWN_HEADLINE = 'Cluster status unknown'
+export const ALARM_HEADLINE = 'etcd rejects writes'
 
 /** Each level has an icon (an SVG path) and a prefix for the tab's title, so that nothing relies on color alone. */
 const LEVELS = {
@@ -26,7 +27,7 @@ type BannerLevel = keyof typeof LEVELS
 /** The findings that are critical however many voters are ready. */
 const CRITICAL_HEADLINES: Readonly<Partial<Record<FindingCode, string>>> = {
   SplitBrain: 'Split brain',
-  AlarmActive: 'etcd rejects writes'
+  AlarmActive: ALARM_HEADLINE
 }
 
 /** Any span in backticks. */

@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto'
 import { html } from 'ghtml'
 import { VERSION } from '../lib/version.ts'
 import { SCRIPT, STYLE } from './assets.ts'
-import { renderAdvice, renderBanner, UNKNOWN_HEADLINE } from './banner.ts'
+import { ALARM_HEADLINE, renderAdvice, renderBanner, UNKNOWN_HEADLINE } from './banner.ts'
 
 const NO_SCRIPT_HINT = 'This page requires JavaScript. Alternatively, run <code>lockkeeper status</code> on a server.'
 const TOKEN_HINT = 'On a server, run `lockkeeper status --open` for a sign-in link, or ' +
@@ -15,6 +15,8 @@ const CERTIFICATE_HINT = 'If the server is running, its certificate may have cha
   'Run `lockkeeper status --open` there for its fingerprint and a new link, then reload this page.'
 const NO_QUORUM_HINT = 'Run `lockkeeper status` on a node to see which members are down: it works without quorum. ' +
   'No new token can be created until a majority of the voters is back, but an existing one may still work.'
+const ALARM_HINT = 'Run `lockkeeper status` on a node for the next step. No new token can be created until the ' +
+  'alarm is cleared, but an existing one may still work.'
 const TOKEN_INPUT = '<input id="token" type="password" autocomplete="off" spellcheck="false" required>'
 
 /** The banners that the browser shows while it has no event stream. It adds the cause as the subtitle. */
@@ -23,6 +25,7 @@ const BANNERS = Object.entries({
   'signed-out': renderBanner('neutral', 'Signed out', 'Sign in to see the members and the queue.'),
   'unknown': renderBanner('unknown', UNKNOWN_HEADLINE, '') + renderHints(UNKNOWN_HINT),
   'no-response': renderBanner('unknown', UNKNOWN_HEADLINE, '') + renderHints(UNKNOWN_HINT, CERTIFICATE_HINT),
+  'alarm': renderBanner('critical', ALARM_HEADLINE, '') + renderHints(ALARM_HINT),
   'no-quorum': renderBanner('critical', 'No quorum', '') + renderHints(NO_QUORUM_HINT)
 }).map(([name, content]) => html`<template id="banner-${name}">!${content}</template>`)
 

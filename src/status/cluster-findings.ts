@@ -1,13 +1,13 @@
 /** Derives findings from a cluster view for `status`, `doctor` and the status page. */
 import type { Policy } from '../admission/rules/policy.ts'
-import { formatMember, missingVoters } from '../admission/rules/quorum.ts'
-import type { Alarm, ClusterView, Slowdown } from '../admission/rules/types.ts'
+import { formatMember } from '../admission/rules/quorum.ts'
+import type { ClusterView, Slowdown } from '../admission/rules/types.ts'
 import { admissionBlocker, checkEtcdVersion, checkPeerUrlsPlain } from '../admission/rules/verdict.ts'
 import { formatExpiry } from '../lib/duration.ts'
 import { REASONS } from '../lib/reasons.ts'
 import { isRenewalOverdue } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
-import { diagnoseDatabases } from './database.ts'
+import { diagnoseAlarms, diagnoseDatabases } from './database.ts'
 import { diagnoseMemberDescriptors } from './descriptors.ts'
 import { createFinding } from './findings.ts'
 import type { Finding } from './findings.ts'
@@ -17,13 +17,6 @@ import { diagnoseSlowdown } from './slowdown-findings.ts'
 import { listPublishedSlowdowns } from './slowdowns.ts'
 import { diagnosePeerConnections, diagnoseVoters } from './voter-findings.ts'
 import type { AbsenceAdvisor } from './voter-findings.ts'
-
-const ALARM_REMEDIATIONS: Readonly<Record<Alarm, string>> = {
-  NOSPACE: 'The database is full, so etcd rejects writes. Run `lockkeeper defrag` to make room and clear the alarm.',
-  CORRUPT: 'The data is inconsistent between members. Follow the etcd documentation on data corruption.'
-}
-const FULL_AND_DEGRADED_HINT = 'The database is full, so etcd rejects writes. Defragmenting needs every voter, so ' +
-  'first start or remove each that is missing. Then run `lockkeeper defrag`.'
 
 export interface FindingOptions {
   /** By default, those that the servers have published. */
@@ -63,14 +56,6 @@ export function collectFindings (
     findings.push(createFinding('AdmissionBlocked', message, REASONS[blocker.reason].remediation))
   }
   return findings
-}
-
-function diagnoseAlarms (view: ClusterView): Finding[] {
-  const canDefragment = missingVoters(view).length === 0
-  return view.alarms.map(alarm => {
-    const remediation = alarm === 'NOSPACE' && !canDefragment ? FULL_AND_DEGRADED_HINT : ALARM_REMEDIATIONS[alarm]
-    return createFinding('AlarmActive', `etcd has an active ${alarm} alarm.`, remediation)
-  })
 }
 
 /**

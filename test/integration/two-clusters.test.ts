@@ -167,7 +167,7 @@ t.test('a node', async t => {
     })
     t.match(late.output, /refusing to fence: .*NOSPACE/s)
     const refusal = await lockkeeper(...fence)
-    t.match(refusal.stderr, /refusing to fence: .*NOSPACE.*lockkeeper defrag/s)
+    t.match(refusal.stderr, /refusing to fence: .*NOSPACE.*lockkeeper status/s)
     t.not(refusal.code, 0)
   })
 

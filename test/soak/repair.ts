@@ -42,7 +42,7 @@ const REMEDIES: readonly Remedy[] = [
   },
   { pattern: /`etcdctl (downgrade cancel)`/, apply: async (it, { host }, args) => it.run(host, `${ETCDCTL} ${args}`) },
   { pattern: /`(systemctl start lockkeeper|lockkeeper member sync)`/, apply: runAsPrinted },
-  { pattern: /`lockkeeper defrag`/, apply: async (operator, { host }) => defragment(operator, host) },
+  { pattern: /`lockkeeper defrag( --compact)?`/, apply: async (operator, { host }) => defragment(operator, host) },
   {
     pattern: /`lockkeeper install member( --rejoin)? (--token-file -|TOKEN)`/,
     needsAdmission: true,

@@ -9,6 +9,8 @@ export interface MemberStatus {
   readonly dbSizeInUseBytes?: number | undefined
   /** Infinity if the member has no quota. Before etcd 3.6, it is known only if the member's metrics can be read. */
   readonly quotaBytes?: number | undefined
+  /** Whether its history has ever been compacted, by etcd or by a client. Known only from its metrics. */
+  readonly hasCompacted?: boolean | undefined
   /** Undefined if the member has no leader. */
   readonly leader: MemberId | undefined
   readonly raftIndex: bigint

@@ -11,6 +11,7 @@ import { formatDuration } from '../../lib/duration.ts'
 import { hexId, isPending, isStarted } from '../../lib/etcd.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import type { RetryableReason } from '../../lib/reasons.ts'
+import { adviseOnFullDatabase } from './database.ts'
 import { explainOtherService } from './diagnosis.ts'
 import { evaluateOwnership, findExternalLearner, findOwner, isExternalLearner, isTokenExhausted } from './ownership.ts'
 import type { Ownership } from './ownership.ts'
@@ -301,7 +302,7 @@ function checkAdmissionOpen (view: ClusterView): Wait | undefined {
   if (pause !== undefined) return mustWait('Paused', `admission is paused by ${pause.user}: ${pause.reason}`)
   if (view.rotation.length > 0) return mustWait('CaRotating', 'the CAs are being rotated')
   if (!alarms.includes('NOSPACE')) return undefined
-  return mustWait('Alarm', 'etcd has an active NOSPACE alarm. To clear it, run `lockkeeper defrag` on a member')
+  return mustWait('Alarm', `etcd has an active NOSPACE alarm. ${adviseOnFullDatabase(view)}`)
 }
 
 function checkCanAddLearner (view: ClusterView): Wait | undefined {

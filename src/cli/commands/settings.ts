@@ -33,7 +33,7 @@ const ATTACHED_HINT = 'This applies only to members that Lockkeeper manages, onc
   'Configure the others in the tool that runs them (k0s: spec.storage.etcd.extraArgs).'
 const SAN_HINT = 'Each member that Lockkeeper manages adds new names to its certificate within five minutes, ' +
   'without a restart.'
-const NO_SPACE_HINT = '. To make room, run `lockkeeper defrag`. To raise the quota of a full database, ' +
+const NO_SPACE_HINT = '. `lockkeeper status` says how to make room. To raise the quota instead, ' +
   'see "The database is full" in docs/runbooks.md'
 /** Leaves room for the known settings within the size limit of the stored record. */
 const MAX_UNKNOWN_BYTES = 8 * 1024

@@ -131,7 +131,7 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
 
 /**
  * Prints a link to the status page. The token goes in the URL fragment, which browsers never send in requests. If no
- * token can be created, the link has none: the page then still shows whether etcd has quorum.
+ * token can be created, the link has none: the page then still shows whether etcd has quorum or an alarm.
  */
 async function printPageLink (flags: StatusFlags): Promise<void> {
   await withTokens(flags, async ({ tokens, node }) => {

@@ -20,6 +20,8 @@ export interface EtcdMetrics {
   readonly committedIndex: number | undefined
   readonly appliedIndex: number | undefined
   readonly revision: number | undefined
+  /** -1 until the first compaction. */
+  readonly compactRevision: number | undefined
   /** The peers that this member is connected to. etcd has no sample for a peer until its first connection. */
   readonly connectedPeers: readonly MemberId[]
   /** The peers that this member has lost its connection to. */
@@ -76,6 +78,7 @@ export function parseMetrics (text: string): EtcdMetrics {
     committedIndex: integer('etcd_server_proposals_committed_total'),
     appliedIndex: integer('etcd_server_proposals_applied_total'),
     revision: integer('etcd_debugging_mvcc_current_revision'),
+    compactRevision: integer('etcd_debugging_mvcc_compact_revision'),
     connectedPeers: parseMemberIds(labelValues('etcd_network_active_peers', 'Remote', true)),
     disconnectedPeers: parseMemberIds(labelValues('etcd_network_active_peers', 'Remote', false)),
     receivedBytes: new Map(samples.flatMap(sample => {

@@ -297,6 +297,7 @@ function toStatus (reply: StatusReply, metrics: EtcdMetrics | undefined): Member
     dbSizeInUseBytes: Number(reply.dbSizeInUse) || undefined,
     // Status has the quota only since etcd 3.6.
     quotaBytes: toQuotaBytes(reply.dbSizeQuota) ?? metrics?.quotaBytes,
+    hasCompacted: metrics?.compactRevision === undefined ? undefined : metrics.compactRevision > 0,
     leader: reply.leader === '0' ? undefined : memberId(reply.leader),
     raftIndex: BigInt(reply.raftIndex),
     raftAppliedIndex: BigInt(hasAppliedIndex ? reply.raftAppliedIndex : reply.raftIndex),

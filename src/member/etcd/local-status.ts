@@ -121,8 +121,7 @@ export async function fetchAlarm (client: EtcdHttpClient, config: MemberConfig):
 
 /** Explains why a learner is not being promoted. */
 export function describeAlarm (alarm: Alarm): string {
-  const remediation = alarm === 'NOSPACE' ? 'lockkeeper defrag' : 'lockkeeper doctor'
-  return `this learner cannot be promoted during etcd's ${alarm} alarm. Run \`${remediation}\` on a voter`
+  return `this learner cannot be promoted during etcd's ${alarm} alarm. Run \`lockkeeper status\` on a voter`
 }
 
 /** Explains why a voter has no leader. */

@@ -120,7 +120,7 @@ export function findKeeperBlocker ({ hasQuorum, alarms }: KeeperFacts): Message 
   // Under this alarm even reads fail, which looks like lost quorum.
   if (alarms.includes('CORRUPT')) return { summary: describe('CORRUPT'), hint: 'Run `lockkeeper doctor`' }
   if (!hasQuorum) return { summary: 'cannot confirm that this cluster has quorum', hint: 'Run `lockkeeper status`' }
-  if (alarms.includes('NOSPACE')) return { summary: describe('NOSPACE'), hint: 'First run `lockkeeper defrag`' }
+  if (alarms.includes('NOSPACE')) return { summary: describe('NOSPACE'), hint: 'Follow `lockkeeper status` first' }
   return undefined
 }
 

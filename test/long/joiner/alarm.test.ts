@@ -38,7 +38,7 @@ t.test('a learner reports the alarm that blocks its promotion, and is promoted a
   await maintenance.alarm({ ...alarm, action: 'Activate' })
   await writeFile(gateFile, '')
 
-  const message = /learner cannot be promoted.*NOSPACE.*`lockkeeper defrag`/
+  const message = /learner cannot be promoted.*NOSPACE.*`lockkeeper status`/
   t.match(await joiner.waitForEvent('waiting', { reason: 'Alarm' }), { detail: message })
   const platform = processPlatform(new MemberDir(dataDir), 'join')
   t.match(await checkVoter(platform, parseExtraFlags([])), { ok: false, message }, 'so does the installer')

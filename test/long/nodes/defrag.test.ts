@@ -233,6 +233,18 @@ t.test('clears a NOSPACE alarm once there is room, and joins resume', async t =>
   await until('m4 is a voter', async () => (await etcd.list()).filter(({ isLearner }) => !isLearner).length === 4)
 })
 
+t.test('status and a starting server name the step that clears a database full of history', async t => {
+  const { first, etcd } = await setUp(t, SMALL_QUOTA)
+  await fill(etcd, () => 'key')
+  const advice = /`lockkeeper defrag --compact`.*never compacted/
+  const { stdout } = await lockkeeper('status', ...accessFlags(first))
+  t.match(stdout, advice)
+  t.notMatch(stdout, '`lockkeeper defrag`')
+  const server = await serve(t, first)
+  t.match(server.output(), new RegExp(`cannot join yet.*NOSPACE.*${advice.source}`, 's'))
+  t.match(await defrag(first, '--compact'), { code: 0, alarm: 'cleared' })
+})
+
 t.test('waits for a join in progress, unless a NOSPACE alarm blocks that join', async t => {
   const cluster = await setUp(t, SMALL_QUOTA)
   const { first, etcd } = cluster

@@ -155,7 +155,7 @@ t.test('the quota of a full database can be raised without losing quorum', async
   await first.mustRun(`head -c 500000 /dev/zero | tr '\\0' x > value; while (${etcdctl} put k < value); do :; done`)
 
   const quota = 'quota-backend-bytes=8589934592'
-  t.match(await first.run(`lockkeeper settings set ${quota}`), { code: 1, output: 'lockkeeper defrag' })
+  t.match(await first.run(`lockkeeper settings set ${quota}`), { code: 1, output: 'lockkeeper status' })
   t.match(await first.run(`lockkeeper install member --json -- --${quota}`), { output: '"ConfirmationRequired"' })
   for (const machine of machines) await machine.mustRun(`lockkeeper install member --yes -- --${quota}`)
   await first.mustRun(`lockkeeper defrag && lockkeeper settings set ${quota}`)

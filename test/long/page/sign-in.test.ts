@@ -1,10 +1,13 @@
 /** Tests signing in to the status page, and the links between it and the API reference. */
 import t from 'tap'
 import { launchBrowser } from '../../support/browser.ts'
+import { startCluster } from '../../support/etcd.ts'
+import { createRawClient } from '../../support/raw-client.ts'
 import { createBearerToken, createViewerToken, lockkeeper, startServer } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
 import {
-  createSignInLink, openPage, overflows, pageUrl, reviewPage, saveScreenshot, submitToken, waitForPage, WRONG_TOKEN
+  attachServer, createSignInLink, openPage, overflows, pageUrl, reviewPage, saveScreenshot, submitToken, waitForPage,
+  WRONG_TOKEN
 } from './helpers.ts'
 
 const SIGNED_IN = { state: 'live', hasForm: false } as const
@@ -99,4 +102,18 @@ t.test('the form stays usable after a 429', async t => {
   await reviewPage(t, page, 'rate-limited')
   await submitToken(page, viewer)
   await waitForPage(page, { ...SIGNED_IN, notice: '' }, 10_000)
+})
+
+t.test('a visitor sees an alarm, during which no token can be created', async t => {
+  const cluster = await startCluster(t)
+  const full = await attachServer(t, cluster)
+  const { maintenance } = createRawClient(t, cluster.first.clientUrl).client
+  const alarm = { alarm: 'Nospace', memberID: (await maintenance.status()).header.member_id } as const
+  await maintenance.alarm({ action: 'Activate', ...alarm })
+  const opened = await lockkeeper('status', '--open', `--data-dir=${full.dataDir}`)
+  t.equal(opened.code, 1)
+  const page = await openPage(t, browser, opened.stdout.trim())
+  await waitForPage(page, { state: 'signed-out', level: 'critical', summary: /NOSPACE.*lockkeeper status/s })
+  await maintenance.alarm({ action: 'Deactivate', ...alarm })
+  await waitForPage(page, SIGNED_OUT)
 })

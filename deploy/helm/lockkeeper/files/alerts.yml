@@ -102,7 +102,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: etcd alarm {{ $labels.alarm }} is active
-          description: "NOSPACE: the database is full and rejects writes; run `lockkeeper defrag` to make room and clear the alarm. CORRUPT: the members' data is inconsistent; see etcd's documentation on data corruption."
+          description: "NOSPACE: the database is full and rejects writes; `lockkeeper status` says how to make room and clear the alarm. CORRUPT: the members' data is inconsistent; see etcd's documentation on data corruption."
           runbook: docs/runbooks.md#etcd-has-raised-an-alarm
 
       - alert: LockkeeperPaused

@@ -151,7 +151,7 @@ t.test('fails at once during a NOSPACE alarm, and names a command that can remov
   const outcomes = await removeWhileFull(t, { isK0s: false })
   t.match(outcomes, [
     { reason: 'Alarm', detail: `etcdctl member remove ${hexId(m3.id)}` },
-    { reason: 'Alarm', detail: 'see `lockkeeper defrag`' }
+    { reason: 'Alarm', detail: 'see `lockkeeper status`' }
   ])
 })
 

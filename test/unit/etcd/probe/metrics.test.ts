@@ -28,12 +28,14 @@ t.test('extracts member state from the Prometheus text format', async t => {
     'etcd_server_quota_backend_bytes 2.147483648e+09',
     'etcd_server_version{server_version="3.5.16"} 1',
     'go_goroutines 120',
+    'etcd_debugging_mvcc_compact_revision -1',
     'process_max_fds 1.048576e+06',
     'process_open_fds 42'
   ].join('\n')
   t.strictSame(parseMetrics(text), {
     memberId: '18446744073709551615',
     version: '3.5.16',
+    compactRevision: -1,
     hasLeader: true,
     isLeader: true,
     isLearner: false,

@@ -182,7 +182,7 @@ t.test('only a cluster that takes writes may stop another', async t => {
   t.equal(findKeeperBlocker({ hasQuorum: true, alarms: [] }), undefined)
   const cases: Record<string, [KeeperFacts, summary: RegExp, hint: RegExp]> = {
     'without quorum': [{ hasQuorum: false, alarms: [] }, /quorum/, /lockkeeper status/],
-    'full': [{ hasQuorum: true, alarms: ['NOSPACE'] }, /NOSPACE/, /lockkeeper defrag/],
+    'full': [{ hasQuorum: true, alarms: ['NOSPACE'] }, /NOSPACE/, /lockkeeper status/],
     'full, without the quorum that defrag needs': [{ hasQuorum: false, alarms: ['NOSPACE'] }, /quorum/, /status/],
     'corrupt, which also fails reads': [{ hasQuorum: false, alarms: ['CORRUPT'] }, /CORRUPT/, /lockkeeper doctor/],
     'full and corrupt': [{ hasQuorum: true, alarms: ['NOSPACE', 'CORRUPT'] }, /CORRUPT/, /lockkeeper doctor/]
