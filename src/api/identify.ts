@@ -33,7 +33,8 @@ export type ApiIdentity =
 
 /** Identifies the server from its response to a health check. */
 export function identifyResponder ({ status, headers, cert }: HttpResponse): Responder {
-  if (headers['server'] === SERVER_NAME) return 'lockkeeper'
+  // A proxy may replace the Server header.
+  if (headers['server'] === SERVER_NAME || CLUSTER_ID_HEADER in headers) return 'lockkeeper'
   // k0s has no health endpoints.
   return status === 404 && cert.subject?.CN === 'k0s-api' ? 'k0s' : 'other'
 }

@@ -47,7 +47,7 @@ import type { DoctorContext, Report } from './context.ts'
 import { diagnoseDrift, diagnoseLostSettings, diagnoseOverrides, readDrift } from './drift.ts'
 import { checkEtcdutl, checkReachability, readDescriptors } from './host-survey.ts'
 import { diagnoseDisk } from './host.ts'
-import { API_TIMEOUT_MS, checkJoinUrls, checkSharedUrl, diagnoseApi, probeApi } from './join-api.ts'
+import { API_TIMEOUT_MS, checkJoinUrls, checkSharedUrl, diagnoseApi, probeServer } from './join-api.ts'
 import type { ApiProbeResult } from './join-api.ts'
 import { diagnoseOutage } from './outage.ts'
 import { samplePerformance } from './performance-survey.ts'
@@ -73,7 +73,7 @@ export async function runClusterChecks (
   const peerHttp = createEtcdHttpClient(peerCredentials)
   try {
     const [api, protection, members] = await Promise.all([
-      server === undefined ? undefined : probeApi(server),
+      server === undefined ? undefined : probeServer(server),
       readProtection(server, view),
       Promise.all((view?.members ?? []).map(async member => gatherMemberFacts(cluster, member, peerHttp)))
     ])
@@ -93,6 +93,7 @@ export async function runClusterChecks (
     if (server !== undefined && api?.ok === false && !isUnprotected && !isGone) {
       findings.push(await diagnoseApi(server, api.message, startServer))
     }
+    if (api?.warning !== undefined) findings.push(api.warning)
     findings.push(
       ...checkLocalCertificates(api, credentials),
       ...await checkIssuer(cluster, view),

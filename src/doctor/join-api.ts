@@ -1,7 +1,10 @@
 /** Tries the URLs that joiners use. The members can be healthy while those are blocked, or lead elsewhere. */
+import { X509Certificate } from 'node:crypto'
+import { checkServerIdentity } from 'node:tls'
 import { readyVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
-import { FOREIGN_RESPONDER_MESSAGES, identifyApi } from '../api/identify.ts'
+import { requestCertified } from '../api/http.ts'
+import { FOREIGN_RESPONDER_MESSAGES, identifyApi, identifyResponder } from '../api/identify.ts'
 import { resolveSettings } from '../config/settings.ts'
 import { k0sJoinUrl, readK0sConfig } from '../k0s/config.ts'
 import { adviseOnK0sUrl } from '../k0s/runbooks.ts'
@@ -53,6 +56,47 @@ export async function probeApi (
   return api.ok ? { ok: true, cert: api.cert, ca } : api
 }
 
+/**
+ * Like {@link probeApi}, but only warns if an attached server works on this host, and its external URL does not.
+ * A load balancer may be unreachable from its own backends, and a proxy may have a CA that only its clients know.
+ */
+export async function probeServer (server: ServerFile): Promise<ApiProbeResult & { warning?: Finding }> {
+  const api = await probeApi(server)
+  const { url, overrides, k0s } = server
+  const isExternal = url === (k0s === undefined ? overrides['external-url'] : await readK0sExternalUrl())
+  if (api.ok || !isExternal) return api
+  const [local, front] = await Promise.all([probeOwnPort(server), identifyApi(url, undefined, API_TIMEOUT_MS)])
+  if (local === undefined) return api
+
+  const isProxy = front.ok && !front.cert.equals(local.cert)
+  // k0s trusts only its own CA. Without a proxy, joiners verify the server's own certificate.
+  const mayWork = isProxy ? k0s === undefined : !front.ok && !front.hasResponded && local.namesHost
+  if (!mayWork) return api
+  const message = `The server responds on this host, but not at its external URL ${url}: ${api.message}.`
+  const remediation = isProxy
+    ? 'If a proxy terminates TLS there, check that joiners trust its CA. See "Load balancers" in docs/join-api.md.'
+    : 'Check that new hosts can reach that URL. Some load balancers cannot be reached from their own backends.'
+  const warning = createFinding('JoinApiUnreachable', message, remediation, 'warning')
+  return { ok: true, cert: local.cert, ca: local.ca, warning }
+}
+
+/** Returns undefined unless Lockkeeper responds on this host, with a valid certificate from its CA. */
+async function probeOwnPort (
+  { url, localUrl, caFile }: ServerFile
+): Promise<{ cert: Buffer, ca: Buffer, namesHost: boolean } | undefined> {
+  try {
+    const ca = await readTextFile(caFile)
+    const options = { signal: AbortSignal.timeout(API_TIMEOUT_MS), skipBody: true }
+    const response = await requestCertified(new URL('/livez', localUrl), ca, urlHost(url), options)
+    const { raw: cert } = response.cert
+    if (cert === undefined || identifyResponder(response) !== 'lockkeeper') return undefined
+    const namesHost = checkServerIdentity(urlHost(url), new X509Certificate(cert).toLegacyObject()) === undefined
+    return { cert, ca: Buffer.from(ca), namesHost }
+  } catch {
+    return undefined // The caller reports the failure at the server's URL.
+  }
+}
+
 /** Like {@link identifyApi}, but fails unless Lockkeeper responds. */
 async function reachApi (url: string, ca: string | Buffer): ReturnType<typeof identifyApi> {
   const api = await identifyApi(url, ca, API_TIMEOUT_MS)
@@ -67,6 +111,11 @@ export async function diagnoseApi ({ url, k0s }: ServerFile, cause: string, star
     `Otherwise check its certificate, the network, and the load on this host. ${BALANCER_HINT}`
     : adviseOnK0sUrl(url, await readK0sConfig().then(k0sJoinUrl, () => undefined))
   return createFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${cause}.`, remediation)
+}
+
+async function readK0sExternalUrl (): Promise<string | undefined> {
+  const config = await readK0sConfig().catch(() => undefined)
+  return config?.externalAddress === undefined ? undefined : k0sJoinUrl(config)
 }
 
 /**

@@ -205,7 +205,7 @@ export const FINDINGS = {
   },
   JoinApiUnreachable: {
     severity: 'error',
-    exception: 'for another node\'s server, or an external URL that does not respond',
+    exception: 'for another node\'s server, an external URL that does not respond, or an attached server\'s proxy',
     meaning: 'This host cannot use a server\'s URL, or the external URL.'
   },
   IssuerUnusable: { severity: 'error', meaning: 'The server cannot issue working certificates.' },

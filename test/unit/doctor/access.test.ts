@@ -1,17 +1,20 @@
 import { once } from 'node:events'
+import { writeFile } from 'node:fs/promises'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import type { ObservedMember } from '../../../src/admission/rules/types.ts'
 import { checkClientUrls, checkEndpoints, diagnoseAccessFlags, diagnosePlainPeers } from '../../../src/doctor/access.ts'
-import { checkJoinUrls } from '../../../src/doctor/join-api.ts'
+import { checkJoinUrls, probeServer } from '../../../src/doctor/join-api.ts'
 import { completeAccessFlags } from '../../../src/etcd/access-flags.ts'
 import type { MemberAccessFlags } from '../../../src/etcd/access-flags.ts'
 import type { Endpoint } from '../../../src/etcd/client/endpoint.ts'
 import { parseFlags } from '../../../src/etcd/flags.ts'
 import { createCa, fingerprint, issueCertificate } from '../../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../../src/pki/certificates.ts'
+import { temporaryDirectory } from '../../support/server.ts'
 import { dead, view, voter } from '../../support/views.ts'
 
 /** Linux connects this address to the local host, but it is not a loopback address. */
@@ -73,6 +76,25 @@ t.test('the external URL is verified as a joiner would verify it', async t => {
     const findings = await checkJoinUrls(context, view([voter('m1')], { settings: { 'external-url': url } }))
     t.same(findings.map(({ severity }) => severity), severities, name)
   }
+})
+
+t.test('an attached server that works only gets a warning for what is in front of it', async t => {
+  const caFile = join(await temporaryDirectory(t), 'ca.crt')
+  await writeFile(caFile, ca.cert)
+  const [own, foreign] = [await serve(t, ca), await serve(t, await createCa('public'))]
+  const probe = async (url: string, localUrl: string, isExternal = true): Promise<string> => {
+    const overrides = isExternal ? { 'external-url': url } : {}
+    const api = await probeServer({ url, localUrl, caFile, overrides, standalone: false, etcd: { endpoints: [] } })
+    return api.ok ? api.warning?.severity ?? 'ok' : 'error'
+  }
+  t.equal(await probe(own, own), 'ok')
+  t.equal(await probe(CLOSED_URL, own), 'warning', 'a load balancer without hairpinning')
+  t.equal(await probe(foreign, own), 'warning', 'a proxy that terminates TLS')
+  t.equal(await probe(CLOSED_URL, CLOSED_URL), 'error', 'a stopped server')
+  t.equal(await probe(CLOSED_URL, foreign), 'error', 'a server with a certificate from another CA')
+  t.equal(await probe(CLOSED_URL, own, false), 'error', 'the host\'s own address')
+  t.equal(await probe('https://127.0.0.1:1', own), 'error', 'a certificate without the balancer\'s name')
+  t.equal(await probe(own.replace(HOST, '127.0.0.1'), own), 'error', 'the same, seen through the balancer')
 })
 
 t.test('the server of another node is tried, unless that node is down', async t => {
