@@ -1,13 +1,13 @@
 /** Converts a cluster view into the status reports shared by the API, the CLI and the status page. */
 import { estimateWaitSeconds, medianPhasesMs, remainingStabilizationMs } from '../admission/rules/estimate.ts'
 import type { Policy } from '../admission/rules/policy.ts'
-import { listWaiting } from '../admission/rules/queue-order.ts'
+import { listWaiting, wasOvertaken } from '../admission/rules/queue-order.ts'
 import {
   assessQuorum, displayName, explainPending, findMembershipLock, LOADING_MESSAGE, pendingMembers, quorum, readyVoters,
   voters
 } from '../admission/rules/quorum.ts'
 import { describesJoin } from '../admission/rules/types.ts'
-import type { ClusterView, LockValue, ObservedMember, Wait } from '../admission/rules/types.ts'
+import type { ClusterView, LockValue, ObservedMember, QueueEntry, Wait } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary, ProtectionStatus } from '../api/schemas.ts'
 import { hexId, isStarted } from '../lib/etcd.ts'
@@ -94,6 +94,11 @@ export function reportAdmission (
   const stabilizationMs = remainingStabilizationMs(view, nowMs)
   // A joiner with an open request would have the lock by now. Those in the queue are asleep, or have given up.
   const isIdle = blocker === undefined && stabilizationMs === 0
+  const advancing = queue.filter(entry => !wasOvertaken(view, entry))
+  const estimate = (entry: QueueEntry): number | undefined => {
+    const position = advancing.indexOf(entry)
+    return isIdle || position === -1 ? undefined : estimateWaitSeconds(view, policy, position, nowMs)
+  }
   return {
     lock: lock === undefined ? null : {
       node: lock.node,
@@ -103,13 +108,13 @@ export function reportAdmission (
       memberId: lock.memberId === undefined ? null : hexId(lock.memberId),
       message: explainJoin(view, lock, stabilizationMs) ?? null
     },
-    queue: queue.map(({ node, peerAddress, replica, since }, position) => ({
+    queue: queue.map((entry, position) => ({
       position,
-      node,
-      peerAddress,
-      replica,
-      since,
-      estimatedWaitSeconds: isIdle ? null : estimateWaitSeconds(view, policy, position, nowMs) ?? null
+      node: entry.node,
+      peerAddress: entry.peerAddress,
+      replica: entry.replica,
+      since: entry.since,
+      estimatedWaitSeconds: estimate(entry) ?? null
     })),
     replacements: reportReplacements(view),
     cleanups: reportCleanups(view, policy),

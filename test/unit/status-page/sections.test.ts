@@ -88,6 +88,23 @@ t.test('a queued joiner has an estimate only while something other than itself d
   t.match(render(view(threeVoters, { queue, pause: { user: '', reason: '', since: '' } })), 'no estimate')
 })
 
+t.test('a joiner that a later one has overtaken gets no countdown, and delays no other', async t => {
+  const at = (second: number): string => new Date(second * 1_000).toISOString()
+  const entry = (node: string, second: number) =>
+    ({ node, peerAddress: '', replica: '', since: at(second), key: node, createRevision: BigInt(second), leaseId: '1' })
+  const members = [...threeVoters, unstarted('n', { observedForMs: 0 })]
+  const joining = { lock: lockHeldFor('n'), records: records({ n: { requestedAt: at(2) } }) }
+  const render = (...queue: ClusterView['queue']): unknown =>
+    renderSections(view(members, { ...joining, queue }), policy).admission?.match(/no estimate|about \d+ s/g)
+  const [countdown] = render(entry('live', 3)) as string[]
+  t.match(countdown, /^about/)
+  t.same(render(entry('gone', 1), entry('live', 3)), ['no estimate', countdown])
+
+  const lock = { value: { node: 'n', peerAddress: 'https://n:2380', replica: '', since: at(2) }, createRevision: 2n }
+  t.match(renderSections(view(threeVoters, { lock, queue: [entry('gone', 1)] }), policy).admission, 'no estimate',
+    'before the member is added')
+})
+
 t.test('a join shows that its member is gone', async t => {
   const history = { records: records({ m3: { promotedAt: '' } }) }
   t.match(renderSections(view([m1, m2], history), policy).joins, 'promoted to voter; no longer a member')
