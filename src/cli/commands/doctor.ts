@@ -31,6 +31,9 @@ import { choosePlatform, chooseServerStart } from '../platform.ts'
 import { resolveTarget } from '../target.ts'
 
 const JOURNAL_TIMEOUT_MS = 5_000
+const SYSTEMD_TIMED_OUT = createFinding('CheckIncomplete',
+  'This host\'s services were not checked, because systemd or its journal did not respond in time.',
+  'Run `systemctl --failed`, or repeat this command.')
 const SEVERITY_WIDTH = 'WARNING  '.length
 
 interface DoctorFlags extends ClusterFlags, JsonFlag {
@@ -118,5 +121,6 @@ async function diagnose (flags: DoctorFlags): Promise<Report> {
   const hostFindings = await asMemberOwner(platform.memberDir, async () => runHostChecks(platform))
   // A host that the others reject sees a cluster without quorum. The remedies for that would harm a healthy one.
   if (hostFindings.some(({ code }) => code === 'HostUnrecognized')) return { findings: hostFindings }
-  return { ...report, findings: omitExplainedExit([...hostFindings, ...report.findings]) }
+  const unread = serviceFacts === undefined ? [SYSTEMD_TIMED_OUT] : []
+  return { ...report, findings: omitExplainedExit([...hostFindings, ...report.findings, ...unread]) }
 }
