@@ -135,7 +135,7 @@ function describeTokens ({ keptTokenIds, joinTokenIds, viewerTokens, caChange }:
   if (deleted.length > 0 && caChange === 'none') {
     lines.push(`Hosts can no longer join with ${formatTokenIds(deleted)}. To keep a token, add --keep-token ID.`)
   }
-  return [...lines, describeViewerPlan(viewerTokens, keptTokenIds)]
+  return [...lines, describeViewerPlan(viewerTokens, keptTokenIds, caChange)]
 }
 
 function describeSettings (sourceSettings: Settings, { settings, ownSettings }: RestoreChoices): string[] {

@@ -1,6 +1,6 @@
 /**
  * The tokens that `--keep-token` spares. A restore deletes the others, because one that was revoked or spent after the
- * data was saved would be valid again. viewer-tokens.ts has the one exception.
+ * data was saved would be valid again. Not even a survivor can know which revocations it has missed.
  */
 import { UsageError } from '../lib/errors.ts'
 import { isExpired } from '../tokens/record.ts'

@@ -44,7 +44,7 @@ import type { LocalCluster, RestoreSource } from './source.ts'
 import type { RestoreSpec } from './stage.ts'
 import type { KnownCluster } from './survey.ts'
 import { readFromSurvivor } from './survivors.ts'
-import { divideViewerTokens, keepsViewerTokens } from './viewer-tokens.ts'
+import { divideViewerTokens } from './viewer-tokens.ts'
 
 /** The member whose files are on this host. At most one field is set. */
 interface MemberOnDisk {
@@ -248,7 +248,7 @@ async function planNewRestore (restore: Restore, preflight: Preflight): Promise<
   const described = { ...facts, source, diskRevision }
   const joinTokenIds = tokens && listJoinTokenIds(tokens, Date.now())
   const viewerIds = tokens === undefined ? source.viewerTokenIds ?? [] : listViewerTokenIds(tokens, Date.now())
-  const viewerTokens = divideViewerTokens(viewerIds, keptTokenIds, spec.keepsViewerTokens)
+  const viewerTokens = divideViewerTokens(viewerIds, keptTokenIds)
   const preview = describeRestore(described, { ...choices, keptTokenIds, joinTokenIds, viewerTokens, rotationFacts })
   return { preview, question, inputs: tools.inputs, steps, summarize: finish.summarize }
 }
@@ -289,7 +289,7 @@ function stopsServingCluster ({ host, isForced, protectedIds }: FinishOptions, c
 
 /** Describes the member to stage. */
 async function buildSpec (restore: Restore, preflight: Preflight): Promise<RestoreSpec> {
-  const { request: { host: { memberDir, etcdFlags }, keptTokenIds, isDrill, isForced }, id, source, local } = restore
+  const { request: { host: { memberDir, etcdFlags }, keptTokenIds, isDrill }, id, source, local } = restore
   const { pki, caChange, retiredCas, tools, identity, known, ownSettings, rotationFacts } = preflight
   const { facts } = preflight.clearance
   const hasNewCa = caChange === 'replaced'
@@ -312,7 +312,6 @@ async function buildSpec (restore: Restore, preflight: Preflight): Promise<Resto
     settings: chooseSettings(source, ownSettings, { hasNewCa: hasNewCa || mayHavePlantedSettings, isDrill }),
     etcdFlags,
     keptTokenIds,
-    keepsViewerTokens: keepsViewerTokens(facts, { caChange, isForced, rotationFacts }),
     targets: listTargets(facts, trustedUrls),
     history: isDrill ? [] : selectHistory([...source.history, ...localHistory]),
     caChange,

@@ -48,7 +48,7 @@ import type { BackupFormat } from './formats.ts'
 import { requireKeptTokens } from './kept-tokens.ts'
 import { describeUnfenceable, describeUnrotatedClients, readRotationFacts } from './rotation.ts'
 import type { CaChange } from './rotation.ts'
-import { divideViewerTokens, mayHaveMissedRotation } from './viewer-tokens.ts'
+import { divideViewerTokens } from './viewer-tokens.ts'
 import type { ViewerOutcome } from './viewer-tokens.ts'
 
 /** etcd indexes all keys before it serves, which takes minutes for a large database on a slow disk. */
@@ -76,8 +76,6 @@ export interface RestoreSpec {
   /** The member's own etcd flags. */
   readonly etcdFlags: readonly string[]
   readonly keptTokenIds: readonly string[]
-  /** Also keeps every viewer token, unless the data shows a rotation that this member has missed. */
-  readonly keepsViewerTokens: boolean
   readonly targets: readonly FenceTarget[]
   /** Earlier notices that the restored cluster publishes, but does not deliver. They record its lineage. */
   readonly history: readonly FenceNotice[]
@@ -182,26 +180,21 @@ async function runTrial (
 }
 
 /**
- * Selects the tokens to keep. A client could make the reads fail by planting huge values, so a failure only deletes
- * the viewer tokens, unless the operator has named a token.
+ * Selects the tokens to keep. A client could make the reads fail by planting huge values, so a failure only leaves
+ * the viewer tokens unnamed, unless the operator has named a token.
  * @throws UsageError if a named token cannot be kept
  */
 export async function selectTokens (
-  { store }: Pick<StagingEtcd, 'store'>,
-  spec: Pick<RestoreSpec, 'keptTokenIds' | 'keepsViewerTokens' | 'caChange' | 'pki' | 'targets'>
+  { store }: Pick<StagingEtcd, 'store'>, { keptTokenIds }: Pick<RestoreSpec, 'keptTokenIds'>
 ): Promise<EtcdResult<TokenSelection>> {
-  const { keptTokenIds } = spec
   const read = await readTokenRecords(store, CALL_OPTIONS.timeoutMs)
   if (!read.ok && keptTokenIds.length > 0) return read
   const records = read.ok ? read.value : []
   requireKeptTokens(keptTokenIds, records, Date.now())
-  const rotationFacts = read.ok && spec.keepsViewerTokens ? await readRotationFacts(store, spec) : undefined
-  const areAllKept = rotationFacts !== undefined && !mayHaveMissedRotation(rotationFacts)
   const viewerIds = listViewerTokenIds(records, Date.now())
   // A token stays in place, because its seal covers the create revision and the version of its key.
-  const keptKeys = new Set(keptTokenIds.flatMap(id => [TOKENS_PREFIX + id, DELIVERIES_PREFIX + id]))
-  if (areAllKept) for (const id of viewerIds) keptKeys.add(TOKENS_PREFIX + id)
-  return ok({ keptKeys: [...keptKeys], viewerTokens: divideViewerTokens(viewerIds, keptTokenIds, areAllKept) })
+  const keptKeys = keptTokenIds.flatMap(id => [TOKENS_PREFIX + id, DELIVERIES_PREFIX + id])
+  return ok({ keptKeys, viewerTokens: divideViewerTokens(viewerIds, keptTokenIds) })
 }
 
 /** Returns etcd's flags for the trial start. Timing that was configured is kept, because etcd may reject it. */

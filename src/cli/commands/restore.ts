@@ -93,8 +93,8 @@ function describeCommand (): Command {
     .option('--new-ca', 'replace the CAs, which locks out all existing members and clients')
     .addOption(new Option('--pki-dir <dir>', 'use the CAs in this directory, for a snapshot that includes none')
       .argParser(path).conflicts('newCa'))
-    .addOption(new Option('--keep-token <id>', 'keep this token, such as that of an autoscaling group; can be ' +
-    `repeated, for up to ${MAX_KEPT_TOKENS} tokens (default: only a survivor's viewer tokens)`)
+    .addOption(new Option('--keep-token <id>', 'keep this token, such as that of Prometheus or of an ' +
+    `autoscaling group; can be repeated, for up to ${MAX_KEPT_TOKENS} tokens`)
       .argParser<string[] | undefined>((text, earlier) => [...earlier ?? [], ...listOf(anyText)(text)])
       .conflicts('newCa'))
     .addOption(new Option('--no-fence', 'restore drill: leave the original cluster running, and never contact it')

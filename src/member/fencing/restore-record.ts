@@ -42,8 +42,8 @@ const RESTORE_RECORD = {
     /** What became of the valid viewer tokens in the restored data. */
     viewerTokens: {
       type: 'object',
-      properties: { areAllKept: BOOLEAN, keptIds: TEXTS, deletedIds: TEXTS },
-      required: ['areAllKept', 'keptIds', 'deletedIds']
+      properties: { keptIds: TEXTS, deletedIds: TEXTS },
+      required: ['keptIds', 'deletedIds']
     }
   },
   required: ['request', 'clusterId', 'revision', 'targets', 'issuedAtMs']

@@ -3,7 +3,6 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { loadEtcdOptions, withEtcd } from '../../../src/etcd/connect.ts'
-import { withMemberEtcd } from '../../../src/member/etcd/access.ts'
 import { findEtcdutl } from '../../../src/member/etcd/etcdutl.ts'
 import { findTestEtcd } from '../../support/etcd.ts'
 import { RunNode } from '../../support/run-node.ts'
@@ -71,7 +70,7 @@ t.test('--keep-token keeps only that token, with its right to the CA keys', { sk
   t.equal(await running.stop(), 0)
 })
 
-t.test('only a survivor under the same CAs keeps its viewer tokens, and no revoked one', { skip }, async t => {
+t.test('a restore names the viewer tokens, and keeps only those of --keep-token', { skip }, async t => {
   const node = await RunNode.create(t, 'a')
   await node.run(['--dev'])
   const token = async (...args: string[]): Promise<string> =>
@@ -80,34 +79,22 @@ t.test('only a survivor under the same CAs keeps its viewer tokens, and no revok
     (JSON.parse(await token('list', '--json')) as Array<{ id: string }>).map(({ id }) => id)
   const create = async (role: string): Promise<string> =>
     (await token('create', '--format=bearer', `--role=${role}`)).slice(0, 6)
-  const [viewer, revoked] = [await create('viewer'), await create('viewer')]
-  await create('admin')
-  await create('controller')
-  await token('revoke', revoked)
-  // More than fit into one transaction.
-  const others = Array.from({ length: 150 }, (_, index) => `zzz${100 + index}`)
-  await withMemberEtcd(await node.readMember(), async ({ store }) => {
-    for (const id of others) {
-      const value = JSON.stringify({ id, hash: '', role: 'viewer', usedBy: [], createdAt: new Date().toISOString() })
-      await store.txn({ compare: [], success: [{ op: 'put', key: `tokens/${id}`, value }] }, CALL)
-    }
-  })
+  const [viewer, other] = [await create('viewer'), await create('viewer')]
 
-  const running = await node.restore('--force', '--from-local-data')
-  t.match(running, { code: 0, stdout: new RegExp(`Keep the viewer tokens .${viewer}.*still work: ${viewer}`, 's') })
-  t.same(await listIds(), [viewer, ...others])
+  const running = await node.restore('--force', '--from-local-data', `--keep-token=${viewer}`)
+  t.match(running, { code: 0, stdout: new RegExp(`Delete the other viewer tokens .${other}.*work: ${viewer}`, 's') })
+  t.same(await listIds(), [viewer])
   await node.stop()
-  t.match(await node.restore('--from-local-data'), { code: 0, stdout: `still work: ${viewer}` })
+  t.match(await node.restore('--from-local-data'), { code: 0, stdout: `(${viewer}) no longer work` })
   await node.run()
-  t.same(await listIds(), [viewer, ...others], 'also if its etcd was stopped')
+  t.same(await listIds(), [], 'a survivor that was down may have missed a revocation')
 
   const revokedSince = await create('viewer')
   const backup = await node.backUp()
   await token('revoke', revokedSince)
-  const both = [viewer, revokedSince].sort().join(', ')
   const fromBackup = await node.restore('--force', backup)
-  t.match(fromBackup, { code: 0, stdout: `Delete the viewer tokens (${both}, zzz100` })
-  t.match(fromBackup.stdout.trim().split('\n').at(-1), new RegExp(`${both}.* and 142 more. no longer work`))
+  t.match(fromBackup, { code: 0, stdout: `Delete the viewer tokens (${revokedSince})` })
+  t.match(fromBackup.stdout.trim().split('\n').at(-1), `(${revokedSince}) no longer work`)
   t.same(await listIds(), [])
 
   const later = await create('viewer')

@@ -7,7 +7,7 @@ import { CA, cluster, FACTS, M1, M2, M3, responding } from './facts.ts'
 
 const ETCD_SETTINGS = { 'quota-backend-bytes': '10000000' }
 const SETTINGS = { ...ETCD_SETTINGS, 'external-url': 'https://join', 'max-members': '1' }
-const NO_VIEWERS = { areAllKept: false, keptIds: [], deletedIds: [] }
+const NO_VIEWERS = { keptIds: [], deletedIds: [] }
 const replacedUnderNewCa =
   [cluster({ notice: { ...replaced('a', 'b', 1), hasNewCa: true } }), cluster({ clusterId: 'b' })]
 const withoutKey = [cluster({ ca: { ...CA, key: undefined } })]
@@ -60,8 +60,6 @@ t.test('the plan states each consequence only where it applies', async t => {
     'a token that staging checks': [{}, { keptTokenIds: ['abc123'] }, /lack a token to keep/],
     'tokens that are deleted':
       [{}, { keptTokenIds: ['abc123'], joinTokenIds: ['abc123', 'def456'] }, /no longer join with def456\./],
-    'viewer tokens that are kept':
-      [{}, { viewerTokens: { ...NO_VIEWERS, areAllKept: true, keptIds: ['abc123'] } }, /Keep the viewer.*abc123/],
     'viewer tokens that are deleted':
       [{}, { viewerTokens: { ...NO_VIEWERS, deletedIds: ['abc123'] } }, /Delete the viewer.*abc123.*Prometheus/],
     '--new-ca': [{}, { caChange: 'replaced' }, /new certificates/],

@@ -4,9 +4,7 @@ import type { StagingEtcd } from '../../../src/bootstrap/staging.ts'
 import type { Settings } from '../../../src/config/settings.ts'
 import { fail, ok } from '../../../src/lib/etcd.ts'
 import type { EtcdResult, TxnReply } from '../../../src/lib/etcd.ts'
-import { createCa } from '../../../src/pki/certificates.ts'
 import { listTrialFlags, selectTokens, warnOfDroppedSettings } from '../../../src/restore/stage.ts'
-import type { RestoreSpec } from '../../../src/restore/stage.ts'
 import { createMemoryStore } from '../../support/memory-store.ts'
 
 const KEPT: Settings = { 'max-members': '5' }
@@ -41,7 +39,7 @@ t.test('the trial start elects its member quickly, unless that would hide the co
   t.same(listTiming([], { 'election-timeout': '5000' }), ['--election-timeout=5000'])
 })
 
-t.test('staging keeps the valid viewer tokens, unless the data shows a rotation or cannot be read', async t => {
+t.test('staging keeps only the named tokens, and lists the valid viewer tokens that it deletes', async t => {
   const store = createMemoryStore()
   const put = async (key: string, value: object): Promise<unknown> =>
     store.txn({ compare: [], success: [{ op: 'put', key, value: JSON.stringify(value) }] }, { timeoutMs: 1_000 })
@@ -51,18 +49,14 @@ t.test('staging keeps the valid viewer tokens, unless the data shows a rotation 
   await putToken('expird', { role: 'viewer', expiresAt: '2020-01-01T00:00:00.000Z' })
   await putToken('admin1', { role: 'admin' })
   await putToken('joiner', { role: 'controller' })
-  const targets = [{ ca: await createCa('etcd') }]
-  const spec = { keptTokenIds: [], keepsViewerTokens: true, caChange: 'none', targets } as unknown as RestoreSpec
-  const listKept = async (fields: Partial<RestoreSpec>, source: StagingEtcd['store'] = store): Promise<unknown> => {
-    const selected = await selectTokens({ store: source }, { ...spec, ...fields })
-    return selected.ok ? selected.value.keptKeys : 'retry'
+  const select = async (keptTokenIds: string[], source: StagingEtcd['store'] = store): Promise<unknown> => {
+    const selected = await selectTokens({ store: source }, { keptTokenIds })
+    return selected.ok ? selected.value : 'retry'
   }
 
-  t.same(await listKept({}), ['tokens/viewer'])
-  t.same(await listKept({ keepsViewerTokens: false }), [])
+  t.same(await select([]), { keptKeys: [], viewerTokens: { keptIds: [], deletedIds: ['viewer'] } })
+  t.match(await select(['viewer']), { keptKeys: ['tokens/viewer'], viewerTokens: { keptIds: ['viewer'] } })
   const unreadable = { ...store, readLocal: async () => fail('timed-out', 'no response') }
-  t.same(await listKept({}, unreadable), [])
-  t.same(await listKept({ keptTokenIds: ['joiner'] }, unreadable), 'retry')
-  await put('rotation/2', { memberId: '2', id: '', ca: 'new CA', phase: 'started', secretHash: '', mac: '' })
-  t.same(await listKept({}), [])
+  t.same(await select([], unreadable), { keptKeys: [], viewerTokens: { keptIds: [], deletedIds: [] } })
+  t.same(await select(['joiner'], unreadable), 'retry')
 })
