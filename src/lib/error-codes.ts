@@ -11,6 +11,7 @@ export const ERROR_CODES = {
   BinDirUnusable: 'Programs cannot be installed there',
   BootstrapDisabled: 'The chart has `bootstrap=false`',
   BootstrapExpired: 'The time is outside that of `--bootstrap-for`',
+  CaChoiceRequired: 'A restore would give a copy the CAs of its original',
   CaKeysMissing: 'A required CA key is missing',
   CaKeyUnavailable: 'The server lacks the etcd CA key',
   CallFailed: 'A call to etcd failed',

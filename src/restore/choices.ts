@@ -5,8 +5,7 @@ import { formatUrl, urlHost, urlPort } from '../lib/net.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import type { FenceTarget } from '../member/fencing/records.ts'
 import { listSigners } from '../trust/trust.ts'
-import { chooseCopySettings } from './copy-rules.ts'
-import type { CopyReason } from './copy-rules.ts'
+import { chooseCopySettings, COPY_REASONS } from './copy-rules.ts'
 import { formatTokenIds } from './kept-tokens.ts'
 import { describeRotation } from './rotation.ts'
 import type { CaChange, RotationFacts } from './rotation.ts'
@@ -153,11 +152,6 @@ function describeSettings (sourceSettings: Settings, { settings, ownSettings }: 
 export function listDroppedSettings (previous: Settings, restored: Settings): string[] {
   const kept = formatSettings(restored)
   return formatSettings(previous).filter(setting => !kept.includes(setting))
-}
-
-const COPY_REASONS: Readonly<Record<CopyReason, string>> = {
-  'other-release': 'the data comes from outside this release',
-  'unrelated': 'nothing shows that the data comes from this node\'s cluster'
 }
 
 function describeCopy ({ source: { copyReason, cas } }: DescribedFacts, { caChange }: RestoreChoices): string[] {

@@ -10,6 +10,8 @@ import type { Settings } from '../config/settings.ts'
 import type { FenceNotice } from '../member/api/fence-schemas.ts'
 import { issueTimeMs } from '../member/fencing/rules.ts'
 import { isSameCa } from '../pki/authority.ts'
+import type { RestoreRequest } from './request.ts'
+import type { RestoreSource } from './source.ts'
 import type { SurveyedCluster } from './survey.ts'
 
 /** The settings that lead to a cluster's hosts, or admit only those. */
@@ -38,6 +40,11 @@ export interface CopyFacts {
 }
 
 export type CopyReason = 'other-release' | 'unrelated'
+
+export const COPY_REASONS: Readonly<Record<CopyReason, string>> = {
+  'other-release': 'the data comes from outside this release',
+  'unrelated': 'nothing shows that the data comes from this node\'s cluster'
+}
 
 export type CopyDecision =
   /** The source's cluster is superseded, and so is this node's. */
@@ -68,6 +75,21 @@ function isInSamePlace (source: ClusterTraits, own: ClusterTraits): boolean {
   // Only a plain snapshot has no CA.
   if (source.caCert === undefined) return hasOnlyOwnMembers
   return hasOnlyOwnMembers && isSameCa(source.caCert, own.caCert ?? '') && source.externalUrl === own.externalUrl
+}
+
+/**
+ * Reports whether a copy would get the CAs of its original, although the operator has not chosen that. A drill is
+ * exempt, because it is meant to test the backup's CAs too, and is then erased.
+ * @param caCert the PEM etcd CA that the restored cluster would have
+ */
+export function needsCaChoice (
+  { keepCa, pkiDir, isDrill }: Pick<RestoreRequest, 'keepCa' | 'pkiDir' | 'isDrill'>,
+  { copyReason, cas }: Pick<RestoreSource, 'copyReason' | 'cas'>,
+  caCert: string
+): boolean {
+  const hasChosen = keepCa || pkiDir !== undefined
+  if (copyReason === undefined || isDrill || hasChosen) return false
+  return cas.ca !== undefined && isSameCa(cas.ca.cert, caCert)
 }
 
 /** Returns the {@link ClusterTraits.lineage} that a cluster's ID and notices show. */

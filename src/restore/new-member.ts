@@ -1,7 +1,7 @@
 /** Chooses the CAs and the addresses of the restored member, and checks that this host can run it. */
 import { hostname } from 'node:os'
 import type { MemberIdentity } from '../bootstrap/staging.ts'
-import { UsageError } from '../lib/errors.ts'
+import { RefusedError, UsageError } from '../lib/errors.ts'
 import { isLoopback, urlHost, urlPort } from '../lib/net.ts'
 import { checkEtcdConfig } from '../member/etcd/check-config.ts'
 import { listOrigins } from '../member/etcd/clusters.ts'
@@ -22,6 +22,8 @@ import { chooseRestoredTrust, NO_TRUST, selectClusterPki, updateRetired } from '
 import type { ClusterPki, Trust } from '../trust/trust.ts'
 import { findCaProblem } from '../trust/validation.ts'
 import { hasAddress, resolveAddress } from './address.ts'
+import { COPY_REASONS, needsCaChoice } from './copy-rules.ts'
+import type { CopyReason } from './copy-rules.ts'
 import type { RestoreHost } from './host.ts'
 import type { Restore } from './request.ts'
 import { classifyCaChange } from './rotation.ts'
@@ -38,18 +40,32 @@ export interface RestoredCas {
 /**
  * Chooses the CAs of the restored cluster.
  * @throws UsageError if their keys are not available
+ * @throws RefusedError if the operator must choose them
  */
-export async function chooseCas ({ request: { newCa, pkiDir }, source, local }: Restore): Promise<RestoredCas> {
+export async function chooseCas ({ request, source, local }: Restore): Promise<RestoredCas> {
+  const { newCa, pkiDir } = request
   const own = local?.cas ?? NO_TRUST
   const inherited = chooseRestoredTrust(source.cas, own)
   const pki = newCa || pkiDir !== undefined ? await createClusterPki(pkiDir) : selectClusterPki(inherited)
   if (pki === undefined) throw missingKeysError(source.cas, inherited)
+  const { copyReason } = source
+  if (copyReason !== undefined && needsCaChoice(request, source, pki.etcdCa.cert)) throw sharedCasError(copyReason)
   const inUse = [pki.etcdCa.cert, pki.clusterCa.cert]
   return {
     pki,
     caChange: newCa ? 'replaced' : classifyCaChange(pki.etcdCa.cert, source.cas, own),
     retiredCas: updateRetired([...source.cas.retiredCas ?? [], ...own.retiredCas ?? []], inUse)
   }
+}
+
+function sharedCasError (copyReason: CopyReason): RefusedError {
+  return new RefusedError('refusing to restore: the new cluster would accept the original\'s clients, and its keys ' +
+    'would give access to the original', {
+    code: 'CaChoiceRequired',
+    evidence: [`The result is a copy, because ${COPY_REASONS[copyReason]}`],
+    hint: 'Add --new-ca, or --pki-dir with other CAs. If the copy takes the place of the original, add --keep-ca',
+    runbook: '"Refresh staging from production\'s backup" in docs/backup.md'
+  })
 }
 
 function missingKeysError (source: Trust, inherited: Trust): UsageError {

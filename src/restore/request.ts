@@ -9,6 +9,8 @@ export interface RestoreRequest {
   /** That file, if it was opened with privileges that this process no longer has. */
   readonly openedFile?: FileHandle | undefined
   readonly newCa: boolean
+  /** Lets a copy have the CAs of its original. */
+  readonly keepCa: boolean
   /** A directory with the CAs to use. */
   readonly pkiDir: string | undefined
   /** The IDs of the tokens to keep, sorted. */

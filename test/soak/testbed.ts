@@ -234,7 +234,8 @@ export class Operator {
   /** Returns the exit code of a restore. If it is forced, this operator also names the clusters that it asks for. */
   async runRestore (host: Machine, args: string): Promise<number | null> {
     const consent = args.includes('--force') ? '--yes --assume-lost' : '--yes'
-    const command = `lockkeeper restore ${consent} ${INSTALLER_TIMEOUT} ${args}`
+    // This operator only ever recovers, so a copy takes the place of its original.
+    const command = `lockkeeper restore ${consent} --keep-ca ${INSTALLER_TIMEOUT} ${args}`
     const { code, output } = await this.run(host, command)
     if (!output.includes('--force does not stop')) return code
     const clusterIds = output.match(/(?<=cluster )[0-9a-f]+(?= has |, which is running)/gi) ?? []

@@ -18,6 +18,7 @@ import { addServiceOptions } from '../service-options.ts'
 interface RestoreFlags extends InstallerFlags, TargetFlags {
   readonly fromLocalData?: true
   readonly newCa?: true
+  readonly keepCa?: true
   readonly pkiDir?: string
   readonly keepToken?: readonly string[]
   readonly fence: boolean
@@ -61,7 +62,7 @@ export function restoreCommand (loadProgram: () => Promise<Command>): Command {
 
   return command.action(async (_file: unknown, flags: RestoreFlags) => {
     const run = await parseRunOptions(command, loadProgram)
-    const { fromLocalData = false, newCa = false, pkiDir, fence, force: isForced = false } = flags
+    const { fromLocalData = false, newCa = false, keepCa = false, pkiDir, fence, force: isForced = false } = flags
     const { argument: file, etcdFlags } = parseOperands(command)
     const hasBackup = file !== undefined
     if (hasBackup === fromLocalData) throw new UsageError('specify either a backup or --from-local-data')
@@ -70,7 +71,8 @@ export function restoreCommand (loadProgram: () => Promise<Command>): Command {
     const { scope, openHost, openedFile } =
       await chooseRestoreTarget({ flags, etcdFlags, file, getServiceOptions, run })
     const onSilence = chooseOnSilence(flags)
-    const request = { file, openedFile, newCa, pkiDir, keptTokenIds, isDrill: !fence, isForced, namedIds, onSilence }
+    const isDrill = !fence
+    const request = { file, openedFile, newCa, keepCa, pkiDir, keptTokenIds, isDrill, isForced, namedIds, onSilence }
     await runInstaller(flags, async context => planRestore({ ...request, host: await openHost() }, context), scope)
   })
 }
@@ -93,6 +95,8 @@ function describeCommand (): Command {
     .option('--new-ca', 'replace the CAs, which locks out all existing members and clients')
     .addOption(new Option('--pki-dir <dir>', 'use the CAs in this directory, for a snapshot that includes none')
       .argParser(path).conflicts('newCa'))
+    .addOption(new Option('--keep-ca', 'let a copy of another cluster keep that cluster\'s CAs, so that each ' +
+    'accepts the other\'s clients').conflicts(['newCa', 'pkiDir']))
     .addOption(new Option('--keep-token <id>', 'keep this token, such as that of Prometheus or of an ' +
     `autoscaling group; can be repeated, for up to ${MAX_KEPT_TOKENS} tokens`)
       .argParser<string[] | undefined>((text, earlier) => [...earlier ?? [], ...listOf(anyText)(text)])

@@ -303,7 +303,9 @@ t.test('backup.md: staging is refreshed twice, and production keeps serving', as
   for (const value of ['first', 'second']) {
     await production.mustRun(`${etcdctl} put k ${value}; lockkeeper backup - > production.tgz`)
     await transfer(production, staging[0], 'production.tgz')
-    const refusal = await staging[0].run('lockkeeper restore --yes production.tgz')
+    const withoutChoice = await staging[0].run('lockkeeper restore --yes --force --json production.tgz')
+    t.match(withoutChoice, { code: 3, output: '"CaChoiceRequired"' })
+    const refusal = await staging[0].run('lockkeeper restore --yes --new-ca production.tgz')
     t.match(refusal, { code: 3, output: /--force, which stops .* The result is a copy/ })
     t.notMatch(refusal.output, production.address)
     await runCodeBlocks('backup.md', staging, 'Refresh staging')

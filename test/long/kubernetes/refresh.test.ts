@@ -15,7 +15,8 @@ t.test('staging is refreshed twice, and production keeps serving', async t => {
   const claim = await production.readClaim()
 
   // The first refresh gives staging the CA of production.
-  for (const [value, commands] of [['first', recipe.replace(' --new-ca', '')], ['second', recipe]] as const) {
+  const withSameCa = recipe.replace('--new-ca', '--keep-ca')
+  for (const [value, commands] of [['first', withSameCa], ['second', recipe]] as const) {
     await etcdctl(production, 'etcd-0', `put k ${value}`)
     const output = await run('bash', ['-euo', 'pipefail', '-c', `cd ${staging.directory}; exec 2>&1; ${commands}`])
     t.match(String(output), 'The result is a copy')

@@ -94,7 +94,7 @@ await t.test('a backup on hosts that were provisioned again names the settings t
   const refusal = await second.run('lockkeeper restore --yes lost.tgz')
   t.match(refusal, { code: 3, output: 'The result is a copy' })
   t.notMatch(refusal.output, 'newest')
-  const plan = await second.mustRun('lockkeeper restore --yes --force lost.tgz')
+  const plan = await second.mustRun('lockkeeper restore --yes --force --keep-ca lost.tgz')
   await second.mustRun(`lockkeeper settings set ${capture(/Discard these settings of the restored data: (.*)/, plan)}`)
   await rejoin(second, [first, third])
   await cutAndBoot()

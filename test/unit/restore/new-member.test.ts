@@ -1,6 +1,6 @@
 import t from 'tap'
 import { MemberDir } from '../../../src/member/state/directory.ts'
-import { createCa, reissueCa } from '../../../src/pki/certificates.ts'
+import { createCa, fingerprint, reissueCa } from '../../../src/pki/certificates.ts'
 import { chooseCas, chooseRestoredIdentity } from '../../../src/restore/new-member.ts'
 import type { Restore } from '../../../src/restore/request.ts'
 import type { GrantedCas } from '../../../src/trust/member-store.ts'
@@ -30,4 +30,30 @@ t.test('a restore does not undo the renewal of a CA, whichever side has it', asy
   t.equal(await choose(old, renewed), renewed.cert)
   t.equal(await choose(renewed, old), renewed.cert)
   t.equal(await choose(old, other), old.cert, 'another CA is no renewal')
+})
+
+t.test('a copy gets the CAs of its original only if the operator says so', async t => {
+  const [original, own] = [await createCa('production'), await createCa('staging')]
+  const clusterCa = { ...own, saKey: '', saPub: '' }
+  const node = { cas: { ca: own, clusterCa } }
+  const rotatedNode = { cas: { ...node.cas, retiredCas: [fingerprint(original.cert)] } }
+  const cases: Record<string, [request: object, source: object, local: object | undefined, expected: string]> = {
+    'an unrelated cluster': [{}, {}, node, 'CaChoiceRequired'],
+    '--force': [{ isForced: true }, {}, node, 'CaChoiceRequired'],
+    'an earlier copy with those CAs': [{}, {}, { cas: { ca: original, clusterCa } }, 'CaChoiceRequired'],
+    'another release': [{}, { copyReason: 'other-release' }, undefined, 'CaChoiceRequired'],
+    '--keep-ca': [{ keepCa: true }, {}, node, 'original'],
+    '--new-ca': [{ newCa: true }, {}, node, 'other'],
+    'a drill': [{ isDrill: true }, { copyReason: 'other-release' }, undefined, 'original'],
+    'a plain snapshot': [{}, { cas: {} }, node, 'other'],
+    'a node that has retired those CAs': [{}, {}, rotatedNode, 'other'],
+    'a recovery on a new host': [{}, { copyReason: undefined }, undefined, 'original']
+  }
+  for (const [name, [request, fields, local, expected]] of Object.entries(cases)) {
+    const source = { copyReason: 'unrelated', cas: { ca: original, clusterCa }, ...fields }
+    const outcome = await chooseCas({ request, source, local } as unknown as Restore).then(
+      ({ pki }) => pki.etcdCa.cert === original.cert ? 'original' : 'other',
+      (error: unknown) => (error as { code?: string }).code)
+    t.equal(outcome, expected, name)
+  }
 })

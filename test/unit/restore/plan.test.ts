@@ -117,7 +117,7 @@ class Site {
     } as unknown as RestoreHost
     const defaults = { newCa: false, pkiDir: undefined, isDrill: false, isForced: false, onSilence: 'refuse' } as const
     const lists = { keptTokenIds: [], namedIds: [] }
-    return planner!.planRestore({ ...defaults, ...lists, file: 'backup', host, ...request }, CONTEXT)
+    return planner!.planRestore({ ...defaults, ...lists, keepCa: false, file: 'backup', host, ...request }, CONTEXT)
   }
 
   async restore (request: Partial<RestoreRequest> = {}): Promise<void> {
@@ -449,8 +449,10 @@ t.test('a restore that has sent its orders is not resumed without --force', asyn
 t.test('a forced restore of an unrelated backup replaces only the local cluster', async t => {
   await createSite(t, SERVING, cluster({ ca, clusterId: 'f', peerUrls: [PRODUCTION], quorum: 'present' }))
   site.backup = UNRELATED
-  await t.rejects(site.plan(), { code: 'ClusterHasQuorum', message: /--force, which stops cluster a \([^)]*\)\. The/ })
-  const plan = await site.plan({ isForced: true })
+  await t.rejects(site.plan({ isForced: true }), { code: 'CaChoiceRequired' })
+  await t.rejects(site.plan({ keepCa: true }),
+    { code: 'ClusterHasQuorum', message: /--force, which stops cluster a \([^)]*\)\. The/ })
+  const plan = await site.plan({ isForced: true, keepCa: true })
   t.match(plan.preview?.join('\n'), 'The result is a copy')
   t.notMatch(JSON.stringify(site.surveyed), 'production')
   site.onStart = async () => { site.clusters = [SILENT] }
@@ -472,7 +474,8 @@ t.test('a restore keeps each setting, or names it in the plan', async t => {
     'a plain snapshot under the CAs of --pki-dir': [own, snapshot, quota, 'etcd-san=a', { pkiDir }],
     'a backup from before a change':
       [own, { settings: backupSan }, backupSan, 'quota-backend-bytes=8000000000 etcd-san=a'],
-    'a backup on a host that was provisioned again': [{}, { ...UNRELATED, settings: own }, quota, 'etcd-san=a']
+    'a backup on a host that was provisioned again':
+      [{}, { ...UNRELATED, settings: own }, quota, 'etcd-san=a', { keepCa: true }]
   }
   for (const [name, [settings, backup, kept, discarded, request]] of Object.entries(cases)) {
     await createSite(t)
