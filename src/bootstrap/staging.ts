@@ -46,6 +46,7 @@ export interface StagingOptions {
 
 export interface StagingEtcd extends EtcdConnection {
   readonly endpoint: string
+  readonly peerEndpoint: string
   readonly ids: MemberIds
 }
 
@@ -60,13 +61,14 @@ export async function withStagingEtcd<T> (
   const { binary, etcdDir, pidFile, certsFrom, identity: { node: name, peerUrl, clientUrl }, timeoutMs } = options
   const privateUrl = async (): Promise<string> => formatUrl('https', '127.0.0.1', await findFreePort())
   const endpoint = await privateUrl()
+  const peerEndpoint = await privateUrl()
   const ca = trustedCaFile(certsFrom)
   const leaf = certsFrom.leafFiles()
   const args = [
     ...buildMemberArgs({ name, dataDir: etcdDir, peerUrl, clientUrl, tls: { ca, server: leaf, peer: leaf } }),
     ...options.args,
     `--listen-client-urls=${endpoint}`,
-    `--listen-peer-urls=${await privateUrl()}`,
+    `--listen-peer-urls=${peerEndpoint}`,
     `--initial-cluster=${name}=${peerUrl}`
   ]
   const child = await spawnEtcd({ binary, args, pidFile, env: NO_NETWORK, onLine: () => undefined })
@@ -81,7 +83,7 @@ export async function withStagingEtcd<T> (
       const { clusterId, members: [self] } = list.value
       if (self === undefined) return fail('no-quorum', 'the member list is empty')
       const ids = { memberId: hexId(self.id), clusterId: hexId(memberId(clusterId)) }
-      return prepare({ ...etcd, endpoint, ids })
+      return prepare({ ...etcd, endpoint, peerEndpoint, ids })
     }))
   } finally {
     // A clean shutdown flushes the database, from which the joiner reads the member's identity.

@@ -1,7 +1,7 @@
 /** Chooses what a restore fences and keeps, and describes that to the operator. These functions perform no I/O. */
 import { fallbackValue, filterSettings, isEtcdSettingName } from '../config/settings.ts'
 import type { Settings } from '../config/settings.ts'
-import { formatUrl, urlHost, urlPort } from '../lib/net.ts'
+import { formatHosts, formatUrl, urlHost, urlPort } from '../lib/net.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import type { FenceTarget } from '../member/fencing/records.ts'
 import { listSigners } from '../trust/trust.ts'
@@ -92,12 +92,7 @@ type DescribedFacts = RestoreFacts & {
 export function describeRestore (facts: DescribedFacts, choices: RestoreChoices): string[] {
   const { source, local } = facts
   const lines = [`Restore ${source.description}.`, source.dataLoss, ...describeNewerData(facts)]
-  lines.push(...describeCopy(facts, choices))
-  const { ownRevision, others } = compareSurvivors(facts)
-  for (const { url, revision } of others) {
-    if (revision === undefined || ownRevision !== undefined || choices.isForced) continue
-    lines.push(`Refuse if the data here turns out to be older than revision ${revision}, which ${url} has.`)
-  }
+  lines.push(...describeCopy(facts, choices), ...describeSurvivors(facts, choices))
   lines.push(`Start a new cluster with ${choices.node} at ${choices.peerUrl} as its only member.`, choices.destination)
   if (local !== undefined) lines.push('Stop the member on this host. Its data is renamed, not deleted.')
   lines.push(...describeFencing(facts, choices))
@@ -109,6 +104,17 @@ export function describeRestore (facts: DescribedFacts, choices: RestoreChoices)
   lines.push(...describeTokens(choices))
   lines.push('Bump the revision and mark it compacted, so that watching clients resync.')
   return lines
+}
+
+function describeSurvivors (facts: DescribedFacts, { isForced }: RestoreChoices): string[] {
+  const { ownRevision = 0n, others } = compareSurvivors(facts)
+  if (others.length === 0) return []
+  const ahead = isForced ? [] : others.filter(({ revision = 0n }) => revision > ownRevision)
+  const refusals = ahead.map(({ url, revision = 0n }) =>
+    `Refuse if the data here turns out to lack the writes up to revision ${revision}, which ${url} has.`)
+  const hosts = formatHosts(others.map(({ url }) => url))
+  return [...refusals, `The WAL on ${hosts} may have later writes, which cannot be seen from here. To compare, run ` +
+    'this command there with --dry-run --force. The data with the highest term, and then index, is the newest.']
 }
 
 function describeNewerData ({ source, local, diskRevision }: DescribedFacts): string[] {

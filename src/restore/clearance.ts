@@ -78,7 +78,8 @@ export async function checkOldClusters (
   const confirmedConsent = isPrompted ? { ...consent, assumedLost: silentUrls } : consent
   const recheck = verifyStep('check again that no other cluster has quorum', async () => {
     const localRevision = await readLocalRevision(facts, subject)
-    requireProceed({ ...await gatherFacts(facts.clusters, subject), localRevision }, confirmedConsent)
+    const current = await gatherFacts(facts.clusters, subject)
+    requireProceed({ ...current, localRevision, uncommittedEntries: 0n }, confirmedConsent)
   })
   return { facts, question: isPrompted ? formatQuestion(silentUrls, facts) : undefined, recheckSteps: [recheck] }
 }

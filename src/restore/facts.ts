@@ -1,6 +1,9 @@
 /** Gathers the facts for {@link decideRestore}, and applies a refusal. */
 import { RefusedError } from '../lib/errors.ts'
 import { urlHost, urlPort } from '../lib/net.ts'
+import { asMemberOwner } from '../member/state/member-file.ts'
+import { ignoreUnreadableData } from '../member/storage/data-file.ts'
+import { readLogEnd } from '../member/storage/wal.ts'
 import { selectOwnClusters } from './copy-rules.ts'
 import type { RestoreHost } from './host.ts'
 import { decideRestore } from './rules.ts'
@@ -46,6 +49,7 @@ export async function gatherFacts (
     local,
     clusters,
     unverifiedUrls: await findUnverifiedMembers(listSnapshotPeerUrls(source), clusters),
+    uncommittedEntries: source.format === 'local' ? await countUncommittedEntries(host) : undefined,
     snapshotMembers,
     ownUrls,
     original: await probeOriginal(local?.member.original?.url),
@@ -65,6 +69,12 @@ async function addSurvivorRevisions (
     const hasOtherSurvivor = isLocalCluster && cluster.running.some(({ url }) => url !== local.member.peerUrl)
     return hasOtherSurvivor ? withPeerRevisions(cluster) : cluster
   }))
+}
+
+async function countUncommittedEntries ({ memberDir }: RestoreHost): Promise<bigint | undefined> {
+  const end = await asMemberOwner(memberDir, async () => readLogEnd(memberDir.findEtcdDir()))
+    .catch(ignoreUnreadableData)
+  return end?.uncommitted
 }
 
 /**

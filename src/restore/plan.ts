@@ -33,10 +33,11 @@ import { listJoinTokenIds, requireKeptTokens } from './kept-tokens.ts'
 import { checkCas, checkMemberConfig, checkResumedAddress, chooseCas, chooseRestoredIdentity } from './new-member.ts'
 import type { RestoredCas } from './new-member.ts'
 import type { FinishOptions } from './old-members.ts'
+import { listAppliedData } from './replay.ts'
 import type { Restore, RestoreRequest } from './request.ts'
 import { readRotationFacts } from './rotation.ts'
 import type { RotationFacts } from './rotation.ts'
-import { listForeignIds, listProtectedIds } from './rules.ts'
+import { compareSurvivors, listForeignIds, listProtectedIds } from './rules.ts'
 import {
   findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster, readOwnRevision, rejectLocalData
 } from './source.ts'
@@ -289,7 +290,7 @@ function stopsServingCluster ({ host, isForced, protectedIds }: FinishOptions, c
 
 /** Describes the member to stage. */
 async function buildSpec (restore: Restore, preflight: Preflight): Promise<RestoreSpec> {
-  const { request: { host: { memberDir, etcdFlags }, keptTokenIds, isDrill }, id, source, local } = restore
+  const { request: { host: { memberDir, etcdFlags }, keptTokenIds, isDrill, isForced }, id, source, local } = restore
   const { pki, caChange, retiredCas, tools, identity, known, ownSettings, rotationFacts } = preflight
   const { facts } = preflight.clearance
   const hasNewCa = caChange === 'replaced'
@@ -307,6 +308,8 @@ async function buildSpec (restore: Restore, preflight: Preflight): Promise<Resto
     predecessorId: facts.arbiter.chosenId,
     format: source.format,
     sourceDir: source.etcdDir,
+    survivors: listAppliedData(compareSurvivors(facts).others),
+    isForced,
     identity,
     pki,
     settings: chooseSettings(source, ownSettings, { hasNewCa: hasNewCa || mayHavePlantedSettings, isDrill }),

@@ -48,6 +48,8 @@ export interface RestoreFacts extends Survey {
   readonly local: LocalFacts | undefined
   /** The revision of the local data, if it is known although the local member does not respond. */
   readonly localRevision?: bigint | undefined
+  /** The entries in the local WAL that only staging applies. Each can raise the revision by one. */
+  readonly uncommittedEntries?: bigint | undefined
   /** The members that a plain snapshot lists. */
   readonly snapshotMembers: readonly string[]
   /** The peer URLs that lead to this member's port on this host. The restore replaces whatever member is there. */
@@ -393,15 +395,16 @@ function findCaMismatch ({ source: { cas, copyReason }, local }: RestoreFacts): 
 }
 
 /**
- * Lists the survivors that have newer data than this host. If the local member is stopped, its revision is unknown
- * until the data is staged, so only the recheck can find them.
+ * Lists the survivors that have newer data than this host. If the local member is stopped, or its WAL may close the
+ * gap, its revision is unknown until the data is staged, so only the recheck can find them.
  */
 function findNewerMembers (facts: RestoreFacts): RestoreBlocker[] {
   const { ownRevision, others } = compareSurvivors(facts)
   if (ownRevision === undefined) return []
+  const highestRevision = ownRevision + (facts.uncommittedEntries ?? 0n)
   const blockers: RestoreBlocker[] = []
   for (const { url, revision } of others) {
-    if (revision === undefined || revision <= ownRevision) continue
+    if (revision === undefined || revision <= highestRevision) continue
     const message = `the member at ${url} has newer data (revision ${revision}, against ${ownRevision} here). ` +
       'Run this command on that host'
     blockers.push({ code: 'NewerMemberExists', message })

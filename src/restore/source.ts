@@ -178,11 +178,14 @@ export async function openSnapshot (
 export async function openLocalData (memberDir: MemberDir, local: LocalCluster): Promise<RestoreSource> {
   const etcdDir = memberDir.findEtcdDir()
   const data = await inspectEtcdDir(etcdDir)
-  const walLoss = hasWal(etcdDir) ? '' : ' Its WAL is missing, so its own latest writes may be lost too.'
+  const walLoss = hasWal(etcdDir)
+    ? ' Every write in its WAL is kept, even if its client got no response.'
+    : ' Its WAL is missing, so its own latest writes may be lost too.'
+  const recency = await describeRecency(etcdDir) ?? 'of unknown age'
   const { member: { node }, clusterId, history, peerUrls, servers, cas } = local
   return {
     ...data,
-    description: `the data of ${node}, a member of cluster ${clusterId}`,
+    description: `the data of ${node}, a member of cluster ${clusterId} (${recency})`,
     dataLoss: `Writes that the other members committed are lost if ${node} did not receive them. ` +
       `If it was down or disconnected before they failed, a recent backup may have more.${walLoss}`,
     clusterId,

@@ -3,12 +3,9 @@
  * The restored etcd runs once on private ports, so data that cannot start is rejected before anything is replaced.
  */
 import assert from 'node:assert'
-import { existsSync } from 'node:fs'
-// eslint-disable-next-line no-restricted-imports -- copies the source, which is deleted before the commit
-import { cp, open } from 'node:fs/promises'
-import { join } from 'node:path'
+import { open } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
-import { decodeSettings, SETTINGS_KEY, SETTINGS_READS, updateSettings } from '../admission/state/stored-settings.ts'
+import { decodeSettings, SETTINGS_READS, updateSettings } from '../admission/state/stored-settings.ts'
 import { readArchive } from '../backup/archive.ts'
 import { readFromStart } from '../backup/chunks.ts'
 import { createGuardedStream } from '../backup/disk-guard.ts'
@@ -22,7 +19,6 @@ import type { ClusterClient } from '../etcd/client/cluster-client.ts'
 import { KEY_PREFIX, prefixRangeEnd } from '../etcd/client/txn-codec.ts'
 import { formatFlags, parseFlags } from '../etcd/flags.ts'
 import * as durable from '../lib/durable.ts'
-import { errorMessage, hasErrorCode } from '../lib/errors.ts'
 import { ok } from '../lib/etcd.ts'
 import type { EtcdResult } from '../lib/etcd.ts'
 import { reportPercent } from '../lib/progress.ts'
@@ -36,7 +32,6 @@ import { writeRestoreRecord } from '../member/fencing/restore-record.ts'
 import { selectSharedFlags, writeClusterCache } from '../member/state/cluster-cache.ts'
 import { MemberDir } from '../member/state/directory.ts'
 import { updateMember } from '../member/state/member-file.ts'
-import { createCa } from '../pki/certificates.ts'
 import type { PlanContext } from '../plan/context.ts'
 import { DELIVERIES_PREFIX } from '../tokens/deliveries.ts'
 import { listViewerTokenIds, readTokenRecords } from '../tokens/local-records.ts'
@@ -46,6 +41,8 @@ import { listDroppedSettings, SET_AGAIN_HINT } from './choices.ts'
 import { requireRoomForCopy } from './disk-space.ts'
 import type { BackupFormat } from './formats.ts'
 import { requireKeptTokens } from './kept-tokens.ts'
+import { copyLocalData } from './replay.ts'
+import type { ReplaySpec } from './replay.ts'
 import { describeUnfenceable, describeUnrotatedClients, readRotationFacts } from './rotation.ts'
 import type { CaChange } from './rotation.ts'
 import { divideViewerTokens } from './viewer-tokens.ts'
@@ -62,14 +59,11 @@ const ADDRESS_OR_TLS_FLAG = /^listen-|-file$|-allowed-(cn|hostname)$/
 /** Even a sole voter waits for up to one election timeout before it serves. */
 const QUICK_ELECTION = new Map([['heartbeat-interval', '10'], ['election-timeout', '50']])
 
-export interface RestoreSpec {
-  readonly memberDir: MemberDir
+export interface RestoreSpec extends ReplaySpec {
   /** This and `predecessorId` are copied to the `RestoreRecord`. */
   readonly request: string
   readonly predecessorId?: string | undefined
   readonly format: BackupFormat | 'local'
-  /** If the format is `local`, the data directory of an etcd that is stopped. Defaults to that in `memberDir`. */
-  readonly sourceDir?: string | undefined
   readonly identity: MemberIdentity
   readonly pki: ClusterPki
   readonly settings: Settings
@@ -124,7 +118,7 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
   await durable.mkdir(sourceDir.path, 0o700)
 
   const snapshotFile = format === 'local'
-    ? await copyLocalData(spec, sourceDir, options)
+    ? await copyLocalData(spec, sourceDir, stagingOptions(spec, sourceDir, signal, []), onEvent)
     : await extractSnapshot(format, sourceDir, options)
   await requireRoomForCopy([snapshotFile], stagingDir.path)
   onEvent({ kind: 'progress', message: 'creating the data directory' })
@@ -295,42 +289,6 @@ async function extractSnapshot (format: BackupFormat, directory: MemberDir, opti
   } finally {
     await file.close()
   }
-}
-
-/**
- * Copies the local data, and lets etcd apply its log to the copy. After a crash, the database alone can lack writes
- * that this member acknowledged.
- * @returns the path of the database
- */
-async function copyLocalData (spec: RestoreSpec, directory: MemberDir, options: StageOptions): Promise<string> {
-  const { signal, onEvent } = options
-  const original = join(spec.sourceDir ?? spec.memberDir.findEtcdDir(), 'member')
-  const copy = directory.join('etcd', 'member')
-  const database = join('snap', 'db')
-  onEvent({ kind: 'progress', message: 'copying the local data' })
-  // If another etcd had the whole volume, its `member` directory is ours too, and contains the copy.
-  const names = ['snap', 'wal'].filter(name => existsSync(join(original, name)))
-  await requireRoomForCopy(names.map(name => join(original, name)), directory.path)
-  for (const name of names) {
-    await cp(join(original, name), join(copy, name), { recursive: true, dereference: true })
-  }
-  if (!names.includes('wal')) return join(copy, database)
-  // The copy still lists the old members, and must never pass for one of them.
-  await issueCertificates(directory, spec.identity, { etcdCa: await createCa('lockkeeper-restore') })
-  try {
-    const staging = stagingOptions(spec, directory, signal, ['--force-new-cluster', '--quota-backend-bytes=-1'])
-    await withStagingEtcd(staging, async ({ store }) => {
-      // A linearizable read completes only after etcd has applied its whole log. So does a permission check.
-      const read = await store.txn({ compare: [], success: [{ op: 'get', key: SETTINGS_KEY }] }, CALL_OPTIONS)
-      return !read.ok && ['auth', 'corrupt'].includes(read.failure.kind) ? ok(undefined) : read
-    })
-  } catch (error) {
-    if (!hasErrorCode(error, 'EtcdExited')) throw error
-    const message = `cannot replay the WAL, so the latest writes may be missing: ${errorMessage(error)}`
-    onEvent({ kind: 'warning', code: 'WalNotReplayed', message })
-    await cp(join(original, database), join(copy, database), { dereference: true })
-  }
-  return join(copy, database)
 }
 
 function stagingOptions (

@@ -68,6 +68,8 @@ export interface RespondingMember {
   /** Its peer URL, or else its server's URL. */
   readonly url: string
   readonly revision: bigint | undefined
+  /** The hash of its keys at that revision. Only survivors that are compared have one. */
+  readonly hash?: string
   /** True only if it has said that it has no leader. A timeout proves nothing. */
   readonly isLeaderless: boolean
 }

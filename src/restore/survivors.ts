@@ -11,20 +11,19 @@ import type { LocalCluster } from './source.ts'
 import type { SurveyedCluster } from './survey.ts'
 
 /** etcd reads its whole database for this request. */
-const REVISION_TIMEOUT_MS = 30_000
+export const REVISION_TIMEOUT_MS = 30_000
 
 /**
- * Adds the revisions that the client ports have not revealed. A member that was restarted without quorum serves no
- * client, but responds on its peer port. Changes nothing.
+ * Adds each member's revision and hash. A member that was restarted without quorum serves no client, but responds on
+ * its peer port. Changes nothing.
  */
 export async function withPeerRevisions (cluster: SurveyedCluster): Promise<SurveyedCluster> {
   const { clusterId, ca, leaf, quorum } = cluster
   if (quorum !== 'not-found' || leaf === undefined) return cluster
   const client = createEtcdHttpClient({ ca: toTransitionalBundle(ca), ...leaf })
   const running = await Promise.all(cluster.running.map(async member => {
-    if (member.revision !== undefined) return member
     const response = await fetchHash(client, { peerUrl: member.url, clusterId, timeoutMs: REVISION_TIMEOUT_MS })
-    return { ...member, revision: response.kind === 'hash' ? response.currentRevision : undefined }
+    return response.kind === 'hash' ? { ...member, revision: response.currentRevision, hash: response.hash } : member
   })).finally(client.close)
   return { ...cluster, running }
 }

@@ -1,12 +1,19 @@
 import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { createEtcdHttpClient } from '../../src/etcd/probe/http-client.ts'
 import { formatMinorVersion } from '../../src/etcd/version.ts'
 import { findEtcd } from '../../src/member/etcd/binary.ts'
+import { fetchHash } from '../../src/member/etcd/hash.ts'
+import { MemberDir } from '../../src/member/state/directory.ts'
+import { readLastRevision } from '../../src/member/storage/database.ts'
 import { readDataVersion, readLocalMember, readOtherPeerUrls } from '../../src/member/storage/local-member.ts'
-import { startCluster, startMember } from '../support/etcd.ts'
+import { copyLocalData } from '../../src/restore/replay.ts'
+import type { ReplaySpec } from '../../src/restore/replay.ts'
+import { findTestEtcd, startCluster, startMember } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { createRawClient } from '../support/raw-client.ts'
+import { temporaryDirectory } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
 t.test('reads the identity, peers and etcd version of a joined member from its data', async t => {
@@ -70,4 +77,54 @@ t.test('reads the other members\' peer URLs from a running etcd', async t => {
   await second.ready()
   await until('the database lists both members', async () => (await readOtherPeerUrls(first.dataDir, '')).length === 2)
   t.same(await readOtherPeerUrls(first.dataDir, BigInt(id).toString(16)), [[first.peerUrl]])
+})
+
+/** Erases the records after the one with this text, as if etcd had been killed before it flushed its commit index. */
+async function cutWalAfter (dataDir: string, text: string): Promise<void> {
+  const walDir = join(dataDir, 'member', 'wal')
+  const path = join(walDir, (await readdir(walDir)).find(name => name.endsWith('.wal')) ?? '')
+  const segment = await readFile(path)
+  const position = segment.indexOf(text)
+  let offset = 0
+  while (offset < position) offset += 8 + Math.ceil(segment.readUInt32LE(offset) / 8) * 8
+  await writeFile(path, segment.subarray(0, offset))
+}
+
+t.test('the copy for a restore has the writes above the commit index', async t => {
+  const { first } = await startCluster(t, { extraArgs: ['--backend-batch-interval=1h'] })
+  const { client } = createRawClient(t, first.clientUrl)
+  await client.put('key').value('committed')
+  const { header: { revision, cluster_id: clusterId } } = await client.put('key').value('acknowledged')
+  const httpClient = createEtcdHttpClient({})
+  const request = { peerUrl: first.peerUrl, clusterId: BigInt(clusterId).toString(16), timeoutMs: 10_000 }
+  const response = await fetchHash(httpClient, request).finally(httpClient.close)
+  process.kill(first.pid, 'SIGKILL')
+  await first.exited
+  await cutWalAfter(first.dataDir, 'acknowledged')
+  const etcdBinary = await findTestEtcd()
+
+  /** Returns the revision of the copy, and the codes of the warnings. */
+  async function copy (fields: Partial<ReplaySpec>, binary = etcdBinary): Promise<unknown[]> {
+    const memberDir = new MemberDir(await temporaryDirectory(t))
+    const spec = { memberDir, sourceDir: first.dataDir, survivors: [], isForced: false, ...fields }
+    const identity = { node: 'copy', peerUrl: 'https://127.0.0.1:1', clientUrl: 'https://127.0.0.1:2' }
+    const files = { binary, etcdDir: memberDir.join('etcd'), pidFile: memberDir.pidFile, certsFrom: memberDir }
+    const args = ['--heartbeat-interval=10', '--election-timeout=50']
+    const etcd = { ...files, identity, args, timeoutMs: 60_000, signal: new AbortController().signal }
+    const warnings: string[] = []
+    const database = await copyLocalData(spec, memberDir, etcd, event => {
+      if (event.kind === 'warning') warnings.push(event.code)
+    })
+    return [await readLastRevision(database), ...warnings]
+  }
+
+  const survivor = { url: 'https://other:2380', revision, hash: response.kind === 'hash' ? response.hash : undefined }
+  t.strictSame(await copy({ survivors: [survivor] }), [BigInt(revision)], 'like a survivor that has applied them')
+  const survivors = [{ ...survivor, hash: '1' }]
+  await t.rejects(copy({ survivors }), { code: 'NewerMemberExists' }, 'one with other writes at that revision is newer')
+  t.strictSame(await copy({ survivors, isForced: true }), [BigInt(revision), 'NewerMemberExists'])
+
+  const failsOnce = join(await temporaryDirectory(t), 'etcd')
+  await writeFile(failsOnce, `#!/bin/sh\nmkdir "$0.failed" && exit 1\nexec ${etcdBinary} "$@"\n`, { mode: 0o755 })
+  t.strictSame(await copy({}, failsOnce), [BigInt(revision) - 1n, 'WalNotReplayed'], 'or else the committed writes')
 })

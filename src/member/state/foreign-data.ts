@@ -3,8 +3,9 @@ import { readdir, stat } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { isLockFile } from '../../lib/directory-lock.ts'
 import { hasWal } from '../storage/data-dir.ts'
-import { EtcdDataError } from '../storage/data-file.ts'
-import { databasePath, readAppliedIndex } from '../storage/local-member.ts'
+import { EtcdDataError, ignoreUnreadableData } from '../storage/data-file.ts'
+import { databasePath } from '../storage/local-member.ts'
+import { readLogEnd } from '../storage/wal.ts'
 import { ignoreInaccessible, serverMemberDir } from './discovery.ts'
 
 /** A file system creates these by itself. NetApp shows `.snapshot` in every volume. */
@@ -66,10 +67,11 @@ function classify (directory: string): 'etcd' | 'other' | 'unreadable' {
 
 /**
  * Describes how recent the data in a directory is, so that an operator can choose between the members of a cluster.
- * Returns undefined if its database is unreadable.
+ * Returns undefined if its WAL is unreadable.
  */
 export async function describeRecency (etcdDir: string): Promise<string | undefined> {
-  const index = await readAppliedIndex(etcdDir)
-  if (index === undefined) return undefined
-  return `Raft index ${index}, last modified ${(await stat(databasePath(etcdDir))).mtime.toISOString()}`
+  const end = await readLogEnd(etcdDir).catch(ignoreUnreadableData)
+  const database = await stat(databasePath(etcdDir)).catch(ignoreInaccessible)
+  if (end === undefined || database === undefined) return undefined
+  return `Raft index ${end.index} in term ${end.term}, last modified ${database.mtime.toISOString()}`
 }

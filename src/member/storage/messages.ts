@@ -1,4 +1,4 @@
-/** Decodes the protobuf messages in etcd's WAL and snapshot files. */
+/** Decodes and encodes the protobuf messages in etcd's WAL and snapshot files. */
 import protobuf from 'protobufjs'
 import { errorMessage } from '../../lib/errors.ts'
 import { FormatError } from './data-file.ts'
@@ -11,8 +11,11 @@ const { root: schema } = protobuf.parse(`
   syntax = "proto2";
   message WalRecord { optional int64 type = 1; optional uint32 crc = 2; optional bytes data = 3; }
   message WalMetadata { optional uint64 node_id = 1; optional uint64 cluster_id = 2; }
-  message WalSnapshot { optional uint64 index = 1; }
-  message Entry { optional int32 type = 1; optional uint64 index = 3; optional bytes data = 4; }
+  message WalSnapshot { optional uint64 index = 1; optional uint64 term = 2; }
+  message HardState { optional uint64 term = 1; optional uint64 commit = 3; }
+  message Entry {
+    optional int32 type = 1; optional uint64 term = 2; optional uint64 index = 3; optional bytes data = 4;
+  }
   message ConfChange { optional int32 type = 2; optional uint64 node_id = 3; }
   message SnapshotFile { optional uint32 crc = 1; optional bytes data = 2; }
   message Snapshot { optional bytes metadata = 2; }
@@ -23,8 +26,9 @@ const { root: schema } = protobuf.parse(`
 interface Messages {
   WalRecord: { type: bigint, crc: number, data: Buffer }
   WalMetadata: { nodeId: bigint, clusterId: bigint }
-  WalSnapshot: { index: bigint }
-  Entry: { type: number, index: bigint, data: Buffer }
+  WalSnapshot: { index: bigint, term: bigint }
+  HardState: { term: bigint, commit: bigint }
+  Entry: { type: number, term: bigint, index: bigint, data: Buffer }
   ConfChange: { type: number, nodeId: bigint }
   SnapshotFile: { crc: number, data: Buffer }
   Snapshot: { metadata: Buffer }
@@ -49,6 +53,12 @@ export function decodeMessage<Name extends keyof Messages> (name: Name, encoded:
   } catch (cause) {
     throw new FormatError(`invalid ${name} message: ${errorMessage(cause)}`, { cause })
   }
+}
+
+/** Encodes a message. The fields that the schema omits are absent, which etcd reads as zero. */
+export function encodeMessage<Name extends keyof Messages> (name: Name, message: Messages[Name]): Buffer {
+  const type = schema.lookupType(name)
+  return Buffer.from(type.encode(type.fromObject(message)).finish())
 }
 
 /**

@@ -1,10 +1,13 @@
 /**
  * Reads etcd's write-ahead log (WAL) and snapshots, even while etcd is running. The formats are defined in etcd's
- * server/storage/wal and server/etcdserver/api/snap, and in raft's raftpb/raft.proto.
+ * server/storage/wal and server/etcdserver/api/snap, and in raft's raftpb/raft.proto. Only a restore writes to a WAL,
+ * and only to its own copy.
  */
+// eslint-disable-next-line no-restricted-imports -- changes a copy, which is deleted before the restore commits
+import { appendFile, truncate } from 'node:fs/promises'
 import { join } from 'node:path'
 import { EtcdDataError, FormatError, listNewestFirst, parseFile, readAt, withFile } from './data-file.ts'
-import { decodeMessage } from './messages.ts'
+import { decodeMessage, encodeMessage } from './messages.ts'
 
 /** Large enough for the checksum and metadata records at the start of each segment. */
 const SEGMENT_HEADER_BYTES = 256
@@ -13,6 +16,7 @@ const SECTOR_BYTES = 512
 
 const METADATA_RECORD = 1n
 const ENTRY_RECORD = 2n
+const STATE_RECORD = 3n
 const CRC_RECORD = 4n
 const SNAPSHOT_RECORD = 5n
 
@@ -121,6 +125,94 @@ function parseSnapshotRole (file: Buffer, memberId: string): Role | undefined {
   return isLearner || voters.some(isMember) ? { index, isLearner } : undefined
 }
 
+/** The end of a member's Raft log. Of two logs, the one with the higher term is newer, or else the longer one. */
+export interface LogEnd {
+  /** The term and the index of the last entry. */
+  readonly term: bigint
+  readonly index: bigint
+  /** The number of entries above the stored commit index. */
+  readonly uncommitted: bigint
+}
+
+/**
+ * Reads where a member's log ends.
+ * @throws EtcdDataError
+ */
+export async function readLogEnd (etcdDir: string): Promise<LogEnd> {
+  const { last: { term, index }, state: { commit } } = await readWalTail(etcdDir)
+  return { term, index, uncommitted: index > commit ? index - commit : 0n }
+}
+
+/**
+ * Marks every entry in the WAL of a stopped etcd as committed. etcd flushes its commit index only with later entries,
+ * and `--force-new-cluster` discards the entries above it, although they may have been acknowledged.
+ * @param etcdDir a copy of the data. Its member must never rejoin its cluster.
+ * @returns false if there was no such entry
+ * @throws EtcdDataError
+ */
+export async function commitWholeLog (etcdDir: string): Promise<boolean> {
+  const { last, state, path, end, crc } = await readWalTail(etcdDir)
+  if (last.index <= state.commit) return false
+  // etcd writes the entries of a new term before the state that has that term.
+  const term = last.term > state.term ? last.term : state.term
+  const data = encodeMessage('HardState', { term, commit: last.index })
+  const frame = encodeFrame(encodeMessage('WalRecord', { type: STATE_RECORD, crc: crc32c(data, crc), data }))
+  // This drops the preallocated space and any torn write, as etcd's own repair does.
+  await truncate(path, end)
+  await appendFile(path, frame)
+  return true
+}
+
+interface WalTail {
+  readonly last: Pick<LogEnd, 'term' | 'index'>
+  readonly state: { readonly term: bigint, readonly commit: bigint }
+  /** The newest segment, the offset at which its last intact record ends, and that record's checksum. */
+  readonly path: string
+  readonly end: number
+  readonly crc: number
+}
+
+/** Reads the newest segments. It starts with one, and adds older ones until it has found an entry and a state. */
+async function readWalTail (etcdDir: string, segmentCount = 1): Promise<WalTail> {
+  const walDir = join(etcdDir, 'member', 'wal')
+  const segments = await listNewestFirst(walDir, '.wal')
+  const [newest] = segments
+  if (newest === undefined) throw new EtcdDataError('DataCorrupt', walDir, 'no WAL segment')
+  let last = { term: 0n, index: 0n }
+  let state = { term: 0n, commit: 0n }
+  let position = { end: 0, crc: 0 }
+  const seenTypes = new Set<bigint>()
+  for (const path of segments.slice(0, segmentCount).toReversed()) {
+    await parseFile(path, segment => {
+      for (const { type, data, end, crc } of decodeRecords(segment, position.crc, { isNewest: path === newest })) {
+        position = { end, crc }
+        seenTypes.add(type)
+        // An entry replaces all earlier ones from its index on.
+        if (type === ENTRY_RECORD) last = decodeMessage('Entry', data)
+        if (type === STATE_RECORD) state = decodeMessage('HardState', data)
+        if (type === SNAPSHOT_RECORD) last = applySnapshot(last, decodeMessage('WalSnapshot', data))
+      }
+    })
+  }
+  const isComplete = seenTypes.has(ENTRY_RECORD) && seenTypes.has(STATE_RECORD)
+  if (!isComplete && segmentCount < segments.length) return readWalTail(etcdDir, segmentCount + 1)
+  return { last, state, path: newest, ...position }
+}
+
+/** A snapshot from the leader replaces the whole log, including any stale entries beyond it. A local one does not. */
+function applySnapshot (last: WalTail['last'], snapshot: WalTail['last']): WalTail['last'] {
+  const isFromLeader = snapshot.term > last.term || snapshot.index > last.index
+  return isFromLeader ? snapshot : last
+}
+
+function encodeFrame (record: Buffer): Buffer {
+  const padding = (8 - record.length % 8) % 8
+  const header = Buffer.alloc(FRAME_HEADER_BYTES)
+  header.writeUIntLE(record.length, 0, 6)
+  if (padding > 0) header.writeUInt8(0x80 | padding, 7)
+  return Buffer.concat([header, record, Buffer.alloc(padding)])
+}
+
 interface WalRecord {
   readonly type: bigint
   readonly data: Buffer
@@ -135,7 +227,7 @@ interface WalRecord {
  */
 function * decodeRecords (
   segment: Buffer, previousCrc: number, { isNewest }: { readonly isNewest: boolean }
-): Generator<WalRecord> {
+): Generator<WalRecord & { readonly end: number }> {
   let crc = previousCrc
   for (let offset = 0; offset + FRAME_HEADER_BYTES <= segment.length;) {
     // The frame header has 7 bytes for the record length and 1 byte for the padding to a multiple of 8.
@@ -153,7 +245,7 @@ function * decodeRecords (
       if (isNewest && isTornWrite(segment, start, end)) return
       throw new FormatError(`record at offset ${offset}: ${cause.message}`, { cause })
     }
-    yield record
+    yield { ...record, end }
     crc = record.crc
     offset = end
   }

@@ -130,8 +130,8 @@ function formatRestore (pod: Pod, options: string): string {
 }
 
 async function describeChoice (etcdDir: string): Promise<string> {
-  const recency = await describeRecency(etcdDir) ?? 'an unreadable database'
-  return `Do that in one pod, the one with the newest data (here: ${recency}). The others then join it`
+  const recency = await describeRecency(etcdDir) ?? 'unreadable data'
+  return `Do that in one pod, the one with the highest term, and then index (here: ${recency}). The others then join it`
 }
 
 function formatList (paths: readonly string[]): string {

@@ -101,7 +101,7 @@ t.test('of two survivors that were restarted without quorum, only the newer one 
   await newer.write('earlier')
   await older.stop()
   await newer.write('saved')
-  // A follower persists the commit index along with later entries.
+  // A restarted member applies only what it had stored as committed, and stores that with later entries.
   await newer.write('saved')
   await Promise.all([newer, ...lost].map(async node => node.stop()))
   await Promise.all([newer.run(), older.run()])

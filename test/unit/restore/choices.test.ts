@@ -47,6 +47,8 @@ t.test('the plan states each consequence only where it applies', async t => {
   ).join('\n')
   const cases: Record<string, [Partial<RestoreFacts>, Partial<RestoreChoices>, RegExp]> = {
     'a comparison that must wait': [{ clusters: [cluster({ running: [responding(M2)] })] }, {}, /revision 1,.*m2/],
+    'a WAL that cannot be compared':
+      [{ clusters: [cluster({ running: [responding(M1), responding(M2)] })] }, {}, /WAL on m2 may have later writes/],
     '--force, or a pod': [{}, { stopsServing: () => true }, /even if it is serving/],
     'a drill': [{}, { isDrill: true }, /Do not fence/],
     'no CA key': [{ clusters: withoutKey }, {}, /cannot be fenced/],

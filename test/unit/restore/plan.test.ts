@@ -467,9 +467,11 @@ t.test('a restore keeps each setting, or names it in the plan', async t => {
   const pkiDir = scratchDirectory(t)
   await writePair({ cert: join(pkiDir, 'ca.crt'), key: join(pkiDir, 'ca.key') }, otherCa)
   const snapshot = { format: 'snapshot', clusterId: undefined, members: [M1], settings: undefined }
-  const cases: Record<string, [own: object, backup: object, kept: object, discarded?: string, request?: object]> = {
+  type Case = [own: object, backup: object, kept: object, discarded?: string | undefined, request?: object]
+  const cases: Record<string, Case> = {
     'a plain snapshot of this cluster': [own, snapshot, own],
-    'a plain snapshot with other members': [own, { ...snapshot, members: [PRODUCTION] }, own],
+    'a plain snapshot with other members':
+      [own, { ...snapshot, members: [PRODUCTION] }, own, undefined, { keepCa: true }],
     'a plain snapshot under new CAs': [own, snapshot, quota, 'etcd-san=a', { newCa: true }],
     'a plain snapshot under the CAs of --pki-dir': [own, snapshot, quota, 'etcd-san=a', { pkiDir }],
     'a backup from before a change':

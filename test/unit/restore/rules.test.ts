@@ -98,6 +98,8 @@ const withRevisions = (own: bigint | undefined, other: bigint | undefined): Part
 
 testBlockers('a survivor with newer data blocks a restore from the local data', {
   'newer': [withRevisions(5n, 6n), 'NewerMemberExists'],
+  'newer, unless the local WAL closes the gap': [{ ...withRevisions(5n, 6n), uncommittedEntries: 1n }],
+  'newer than the whole local WAL': [{ ...withRevisions(5n, 7n), uncommittedEntries: 1n }, 'NewerMemberExists'],
   'equal': [withRevisions(6n, 6n)],
   'older': [withRevisions(7n, 6n)],
   'its revision is unknown': [withRevisions(5n, undefined), 'RevisionUnknown'],

@@ -5,7 +5,7 @@ import { createInterface } from 'node:readline'
 import type { Readable, Writable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { toErrorCode } from '../../../lib/error-codes.ts'
-import { ERROR_PREFIX, LockkeeperError } from '../../../lib/errors.ts'
+import { ERROR_PREFIX, EXIT, LockkeeperError, RefusedError } from '../../../lib/errors.ts'
 import { jsonParser, STRING, STRINGS } from '../../../lib/json.ts'
 import { etcdEnvironment } from '../../../member/etcd/spawn.ts'
 import { MemberDir } from '../../../member/state/directory.ts'
@@ -68,7 +68,8 @@ export async function runAsServiceUser (
     .finally(() => { signal.removeEventListener('abort', terminate) })
   signal.throwIfAborted()
   if (child.exitCode === 0) return
-  if (failure !== undefined) throw new LockkeeperError(failure, { code: toErrorCode(failure.code, 'Failed') })
+  const ErrorClass = child.exitCode === EXIT.refused ? RefusedError : LockkeeperError
+  if (failure !== undefined) throw new ErrorClass(failure, { code: toErrorCode(failure.code, 'Failed') })
   throw new LockkeeperError(output.replace(ERROR_PREFIX, '').trim() || `killed by ${child.signalCode ?? 'a signal'}`)
 }
 
