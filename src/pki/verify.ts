@@ -9,6 +9,7 @@ import { AsnConvert } from '@peculiar/asn1-schema'
 import * as asn1 from '@peculiar/asn1-x509'
 import { allowsUsage, isSignedBy, parseExtensions, permittedBy } from './authority.ts'
 import { isValidForHost, subjectAltNames } from './certificates.ts'
+import { KNOWN_EXTENSIONS } from './extensions.ts'
 import { hasSupportedKey } from './key-types.ts'
 import { parseBundle } from './pem.ts'
 
@@ -17,10 +18,6 @@ const STRONG_SIGNATURES: readonly string[] = [
   '1.2.840.113549.1.1.11', '1.2.840.113549.1.1.12', '1.2.840.113549.1.1.13',
   '1.2.840.10045.4.3.2', '1.2.840.10045.4.3.3', '1.2.840.10045.4.3.4',
   '1.3.101.112'
-]
-const KNOWN_EXTENSIONS: readonly string[] = [
-  asn1.id_ce_basicConstraints, asn1.id_ce_keyUsage, asn1.id_ce_extKeyUsage, asn1.id_ce_subjectAltName,
-  asn1.id_ce_certificatePolicies
 ]
 
 /**

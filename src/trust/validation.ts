@@ -1,9 +1,11 @@
 /** The checks that every CA passes before a cluster begins to depend on it. These functions perform no I/O. */
+import type { X509Certificate } from 'node:crypto'
 import {
-  buildChain, formatName, isSameCa, isSignedBy, maxPathLength, permittedBy, validateCa
+  buildChain, formatName, isSameCa, isSignedBy, maxPathLength, permittedBy, USAGE_OIDS, validateCa
 } from '../pki/authority.ts'
 import type { Usage } from '../pki/authority.ts'
-import { MEMBER_PROFILE } from '../pki/certificates.ts'
+import { MEMBER_PROFILE, subjectAltNames } from '../pki/certificates.ts'
+import { listExtensionProblems } from '../pki/extensions.ts'
 import { parseBundle } from '../pki/pem.ts'
 import type { Trust } from './trust.ts'
 
@@ -17,7 +19,7 @@ export interface NeededNames {
 }
 
 /**
- * Checks the expiry, the usages, the path length and the name constraints of both CAs.
+ * Checks the expiry, the usages, the extensions, the path length and the name constraints of both CAs.
  * @returns a message with the CA's subject and a remedy, or undefined if both are usable
  */
 export function findCaProblem (
@@ -27,21 +29,40 @@ export function findCaProblem (
   return etcdProblem ?? (clusterCa && validateBundle(clusterCa.cert, ['server'], api))
 }
 
-function validateBundle (bundle: string, usages: readonly Usage[], names: readonly string[]): string | undefined {
+/** Like {@link findCaProblem}, for the PEM bundle of one CA. */
+export function validateBundle (
+  bundle: string, usages: readonly Usage[], names: readonly string[] = []
+): string | undefined {
   const chain = buildChain(bundle)
   if (chain[0] === undefined) return 'a CA file has no PEM certificate. Replace it'
-  const invalid = validateCa(bundle, usages)
+  const [extensionProblem] = chain.flatMap(listExtensionProblems)
+  const invalid = validateCa(bundle, usages) ?? extensionProblem ?? findUsageProblem(chain, usages)
   if (invalid !== undefined) return invalid
   const name = `"${formatName(chain[0].subject)}"`
   const limiting = chain.find((link, casBelow) => maxPathLength(link) < casBelow)
   if (limiting !== undefined) {
     return `the path length of "${formatName(limiting.subject)}" does not allow ${name} below it. Use another issuer`
   }
+  const violating = chain.find((link, index) =>
+    !subjectAltNames(String(link)).every(permittedBy(chain.slice(index + 1).join(''))))
+  if (violating !== undefined) {
+    return `"${formatName(violating.subject)}" has a name that its issuer does not permit. Have it issued without that`
+  }
   const isPermitted = permittedBy(bundle)
   const forbidden = [...new Set(names)].filter(host => !isPermitted(host))
   if (forbidden.length === 0) return undefined
   return `the name constraints of ${name} do not permit ${forbidden.join(', ')}, which the nodes need. ` +
     'Reissue it so that they do'
+}
+
+/** OpenSSL applies the extended key usage of every CA in a chain, and does not accept `anyExtendedKeyUsage`. */
+function findUsageProblem (chain: readonly X509Certificate[], usages: readonly Usage[]): string | undefined {
+  const limiting = chain.find(link => {
+    const oids = link.keyUsage as readonly string[] | undefined
+    return oids !== undefined && !usages.every(usage => oids.includes(USAGE_OIDS[usage]))
+  })
+  return limiting && `the extended key usage of "${formatName(limiting.subject)}" must list ` +
+    `${usages.map(usage => `${usage}Auth`).join(' and ')}. Have it issued with that`
 }
 
 /**

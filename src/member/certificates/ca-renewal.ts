@@ -10,6 +10,7 @@ import {
   preferRenewed, subjectKeyId, validateCa
 } from '../../pki/authority.ts'
 import type { Usage } from '../../pki/authority.ts'
+import { listExtensionProblems } from '../../pki/extensions.ts'
 import { parseBundle } from '../../pki/pem.ts'
 import { expiresAfter, isCaRenewalDue, readValidity } from '../../pki/validity.ts'
 import type { OfferedCa } from '../../trust/pki-dir.ts'
@@ -107,7 +108,10 @@ function validateReplacement (installed: string, renewed: string, ca: InstalledC
   if (maxPathLength(new X509Certificate(renewed)) < intermediatesBelow) {
     return `the path length of ${name} does not allow the CAs below it`
   }
-  return validateCa(renewed, ca.usages.filter(usage => allowsUsage(before, usage)))
+  // The cluster works with the extensions that the installed version has.
+  const tolerated = listExtensionProblems(before)
+  const added = listExtensionProblems(new X509Certificate(renewed)).find(problem => !tolerated.includes(problem))
+  return added ?? validateCa(renewed, ca.usages.filter(usage => allowsUsage(before, usage)))
 }
 
 /** An issuer that is not in the bundle can be compared only by its name and key ID. */

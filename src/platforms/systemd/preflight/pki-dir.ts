@@ -6,7 +6,7 @@ import type { ServeFlags } from '../../../config/options.ts'
 import { listClientCertificates } from '../../../etcd/client/credentials.ts'
 import type { Credentials } from '../../../etcd/client/credentials.ts'
 import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
-import { areRelatedCas, validateCa } from '../../../pki/authority.ts'
+import { areRelatedCas } from '../../../pki/authority.ts'
 import { MEMBER_PROFILE } from '../../../pki/certificates.ts'
 import type { CertifiedKey } from '../../../pki/certificates.ts'
 import { PkiError } from '../../../pki/files.ts'
@@ -14,6 +14,7 @@ import { createIssuerCheck, needsIssuedCertificates } from '../../../status/issu
 import { explainMissingEtcdCa, inspectEtcdDir } from '../../../status/pki-dir.ts'
 import { readServerCas } from '../../../trust/server-pki.ts'
 import type { ServerCas } from '../../../trust/server-pki.ts'
+import { validateBundle } from '../../../trust/validation.ts'
 import { configPath } from '../units.ts'
 import { listAccessChecks } from './access.ts'
 import { runChecks } from './checks.ts'
@@ -40,7 +41,7 @@ export async function openPkiDir ({ pkiDir: path, etcdCa, tlsCert }: ServeFlags)
   const files = new Set([cluster, etcd].flatMap(pair => pair === undefined ? [] : [pair.cert, pair.key]))
   await runChecks(await listAccessChecks('server', [...files], 'root'))
   const issuesApiCertificate = clusterCa !== undefined && tlsCert === undefined
-  const problem = issuesApiCertificate ? validateCa(clusterCa.cert, ['server']) : undefined
+  const problem = issuesApiCertificate ? validateBundle(clusterCa.cert, ['server']) : undefined
   if (problem !== undefined) throw pkiDirError(path, problem)
   return pkiDir
 }
@@ -80,7 +81,7 @@ async function findIssuerProblem (pkiDir: PkiDir, view: ClusterView, server: Cre
 /** Checks a CA that serves only the client ports. No peer would reject the wrong one, but every client would. */
 function validateClientCa (caFile: string, { cert }: CertifiedKey, etcdBundle: string | undefined): string | undefined {
   const isUnrelated = etcdBundle !== undefined && !areRelatedCas(cert, etcdBundle)
-  if (!isUnrelated) return validateCa(cert, MEMBER_PROFILE.usages)
+  if (!isUnrelated) return validateBundle(cert, MEMBER_PROFILE.usages)
   return `--etcd-ca does not include the CA ${caFile}, so clients that use it would reject a new member. ` +
     'Set --pki-dir to the directory with the etcd CA and its key'
 }
