@@ -7,8 +7,8 @@ import { readRunningCommand } from '../k0s/status.ts'
 import { isGuardInstalled, K0S_SERVICE, readK0sUnit } from '../k0s/unit.ts'
 import { waitAtMost } from '../lib/poll.ts'
 import { hasWal } from '../member/storage/data-dir.ts'
-import { isListedAsVoter } from '../member/storage/local-member.ts'
-import { readWalMetadata, wasNeverPromoted } from '../member/storage/wal.ts'
+import { mayHaveVoted } from '../member/storage/local-member.ts'
+import { readWalMetadata } from '../member/storage/wal.ts'
 import { readLastFailure, readProperties, toServiceStatus } from '../platforms/systemd/systemctl.ts'
 import type { Finding } from '../status/findings.ts'
 import { diagnoseK0sRun } from './diagnosis-rules.ts'
@@ -66,8 +66,7 @@ async function readMembership (paths: DataPaths): Promise<K0sRunFacts['membershi
   const { etcdDir, walDir } = paths
   if (!hasWal(etcdDir, walDir)) return 'none'
   const { memberId } = await readWalMetadata(walDir)
-  const isLearner = !await isListedAsVoter(etcdDir, memberId) && await wasNeverPromoted(etcdDir, memberId)
-  if (isLearner) return 'none'
+  if (!await mayHaveVoted(etcdDir, memberId, walDir)) return 'none'
   const { kind } = await inspectMembership(paths)
   return kind === 'removed' ? 'unknown' : kind
 }

@@ -20,8 +20,8 @@ import { withPeerClient } from '../member/etcd/peers.ts'
 import { findRemovalEvidenceFor } from '../member/leave/removal.ts'
 import { hasWal } from '../member/storage/data-dir.ts'
 import { EtcdDataError, ignoreUnreadableData } from '../member/storage/data-file.ts'
-import { databasePath, isDatabaseEmpty, isListedAsVoter, readOtherVoterUrls } from '../member/storage/local-member.ts'
-import { readWalMetadata, wasNeverPromoted } from '../member/storage/wal.ts'
+import { databasePath, isDatabaseEmpty, mayHaveVoted, readOtherVoterUrls } from '../member/storage/local-member.ts'
+import { readWalMetadata } from '../member/storage/wal.ts'
 import type { MemberIds } from '../member/storage/wal.ts'
 import { runSystemTool } from '../platforms/systemd/systemctl.ts'
 import type { Membership } from './install-rules.ts'
@@ -155,11 +155,10 @@ async function isEvictedLearner (paths: DataPaths, joinServer: string): Promise<
   const hasDefaultLayout = etcdDir === defaultEtcdDir(paths) && walDir === join(etcdDir, 'member', 'wal')
   if (!hasDefaultLayout) return false
   const ids = await readWalMetadata(walDir)
-  // This spares a voter the requests to its peers.
-  if (await isListedAsVoter(etcdDir, ids.memberId)) return false
+  if (await mayHaveVoted(etcdDir, ids.memberId)) return false
   // k0s has no setting for this port.
   const peerUrl = formatUrl('https', urlHost(joinServer), PEER_PORT)
-  return await isVerifiablyRemoved(paths, ids, [peerUrl]) && await wasNeverPromoted(etcdDir, ids.memberId)
+  return isVerifiablyRemoved(paths, ids, [peerUrl])
 }
 
 /** Reports whether the member's own database or an authenticated peer confirms that it was removed. */

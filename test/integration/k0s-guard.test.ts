@@ -1,11 +1,12 @@
 /** The start guard's view of data directories that a real etcd has left behind. */
 import { existsSync } from 'node:fs'
-import { mkdir, rename, rm, symlink } from 'node:fs/promises'
+import { cp, mkdir, readFile, rename, rm, symlink, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import { inspectData, inspectMembership, isVerifiablyRemoved } from '../../src/guard/facts.ts'
-import { readLocalMember } from '../../src/member/storage/local-member.ts'
+import { readBucket } from '../../src/member/storage/database.ts'
+import { databasePath, readLocalMember } from '../../src/member/storage/local-member.ts'
 import { readWalMetadata } from '../../src/member/storage/wal.ts'
 import { createCa, issueCertificate, MEMBER_PROFILE } from '../../src/pki/certificates.ts'
 import { writePair, writePublic } from '../../src/pki/files.ts'
@@ -120,4 +121,26 @@ t.test('a stopped voter needs a majority of the other voters, but no learner', a
   await third.kill9()
   const membership = await inspectMembership(paths)
   t.same(membership.kind === 'minority' && membership.absentUrls.toSorted(), [second.peerUrl, third.peerUrl].sort())
+})
+
+t.test('a promoted voter counts, although etcd 3.5.1 to 3.5.19 leave it a learner in the database', async t => {
+  const { first, client, learner: voter, id } = await joinLearner(t)
+  await until('etcd promotes the learner', async () => client.promote(id).then(() => true))
+  await Promise.all([first.stop(), voter.kill9()])
+  const walDir = `${await createEtcdDir(t)}-wal`
+  const paths = { k0sDir: dirname(walDir), etcdDir: first.dataDir, walDir: join(first.dataDir, 'member', 'wal') }
+  const expected = { kind: 'minority', absentUrls: [voter.peerUrl] }
+  t.same(await inspectMembership(paths), expected)
+
+  // Gives the database of any version that flaw, in a record of the same length.
+  const database = await readFile(databasePath(first.dataDir), 'latin1')
+  const flawed = database.replaceAll(/"name":"learner","clientURLs":\["[^"]*"\]/g, fields => {
+    return '"isLearner":true'.padEnd(fields.length)
+  })
+  await writeFile(databasePath(first.dataDir), flawed, 'latin1')
+  const members = await readBucket(databasePath(first.dataDir), 'members')
+  t.match(members.get(BigInt(id).toString(16))?.toString(), '"isLearner":true')
+  await cp(paths.walDir, walDir, { recursive: true })
+  await rm(paths.walDir, { recursive: true })
+  t.same(await inspectMembership({ ...paths, walDir }), expected, 'also with a --wal-dir')
 })

@@ -88,12 +88,23 @@ export async function readOtherPeerUrls (
   return listOtherPeerUrls(await readMembers(etcdDir, walDir), memberId)
 }
 
-/** Like {@link readOtherPeerUrls}, but omits the learners. */
+/** Like {@link readOtherPeerUrls}, but omits the members that are known to be learners. */
 export async function readOtherVoterUrls (
   etcdDir: string, memberId: string, walDir?: string
 ): Promise<ReadonlyArray<readonly string[]>> {
-  const voters = [...await readMembers(etcdDir, walDir)].filter(([, { isLearner }]) => isLearner !== true)
-  return listOtherPeerUrls(new Map(voters), memberId)
+  const voters = new Map<string, MemberRecord>()
+  for (const [id, member] of await readMembers(etcdDir, walDir)) {
+    if (id !== memberId && !await isLearner(etcdDir, id, member, walDir)) voters.set(id, member)
+  }
+  return listOtherPeerUrls(voters, memberId)
+}
+
+/**
+ * Reports whether both the database and the log have a member as a learner. The database alone may have missed its
+ * promotion, and an upgrade of etcd does not always correct that. A log that is unreadable confirms nothing.
+ */
+async function isLearner (etcdDir: string, id: string, member: MemberRecord, walDir?: string): Promise<boolean> {
+  return member.isLearner === true && await wasNeverPromoted(etcdDir, id, walDir).catch(ignoreUnreadableData) === true
 }
 
 /**
@@ -124,12 +135,14 @@ export async function isMarkedRemoved (etcdDir: string, memberId: string, walDir
 }
 
 /**
- * Reports whether the database lists a member as a voter.
+ * Reports whether a member is a voter, or may have been one before its removal.
  * @param memberId the member ID in hexadecimal
+ * @param walDir set if etcd has a --wal-dir
  */
-export async function isListedAsVoter (etcdDir: string, memberId: string): Promise<boolean> {
-  const member = (await readMembers(etcdDir)).get(memberId)
-  return member !== undefined && member.isLearner !== true
+export async function mayHaveVoted (etcdDir: string, memberId: string, walDir?: string): Promise<boolean> {
+  const member = (await readMembers(etcdDir, walDir)).get(memberId)
+  // Only the log has the role of a member that the database does not list yet, or no longer.
+  return !await isLearner(etcdDir, memberId, member ?? { isLearner: true }, walDir)
 }
 
 /**

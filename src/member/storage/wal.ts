@@ -56,8 +56,8 @@ export async function readWalMetadata (walDir: string): Promise<MemberIds> {
  * @returns false if the member became a voter, or if its role may have been compacted away
  * @throws EtcdDataError
  */
-export async function wasNeverPromoted (etcdDir: string, memberId: string): Promise<boolean> {
-  const role = await readLastRole(etcdDir, memberId)
+export async function wasNeverPromoted (etcdDir: string, memberId: string, walDir?: string): Promise<boolean> {
+  const role = await readLastRole(etcdDir, memberId, walDir)
   return role === 'learner' || role === 'none'
 }
 
@@ -68,7 +68,7 @@ export async function wasNeverPromoted (etcdDir: string, memberId: string): Prom
  * @throws EtcdDataError
  */
 export async function readLastRole (
-  etcdDir: string, memberId: string
+  etcdDir: string, memberId: string, walDir = join(etcdDir, 'member', 'wal')
 ): Promise<'voter' | 'learner' | 'none' | 'unknown'> {
   let lastRole: Role | undefined
   const observe = (role: Role | undefined): void => {
@@ -76,7 +76,7 @@ export async function readLastRole (
   }
   let snapshotIndex = 0n
   let crc = 0
-  const segments = await listNewestFirst(join(etcdDir, 'member', 'wal'), '.wal')
+  const segments = await listNewestFirst(walDir, '.wal')
   for (const path of segments.toReversed()) {
     await parseFile(path, segment => {
       for (const record of decodeRecords(segment, crc, { isNewest: path === segments[0] })) {
