@@ -35,7 +35,8 @@ const SUMMARIES: Readonly<Record<InstallRefusal['reason'], string>> = {
   StorageChanged: 'k0s is no longer configured to run etcd. Revert spec.storage, and remove --single',
   DataUnknown: 'cannot find etcd\'s data. Mount its disk, or correct k0s\'s configuration',
   NoQuorum: 'no quorum. This may be the last copy. See "Quorum is lost" in docs/k0s-runbooks.md',
-  MemberRemoved: 'this controller\'s etcd member was removed. To rejoin, see docs/k0s-runbooks.md'
+  MemberRemoved: 'this controller\'s etcd member was removed. To rejoin, see docs/k0s-runbooks.md',
+  OthersHaveData: 'stopped controllers have the cluster\'s data, and this one has none. Start them'
 }
 
 /** Explains a refusal. If the install succeeded, k0sctl could reset this host. */
@@ -46,6 +47,7 @@ export function explainInstallRefusal (refusal: InstallRefusal, host: RefusedHos
 }
 
 function chooseHint ({ reason }: InstallRefusal, { askedUrls }: RefusedHost): string | undefined {
+  if (reason === 'OthersHaveData') return undefined
   const hasData = reason === 'NoQuorum' || reason === 'MemberRemoved'
   if (hasData) return 'Before you give up any data, follow "Compare the data" in docs/k0s-runbooks.md'
   return askedUrls.length > 0 ? 'If one is serving at another IP address, add that to spec.api.sans' : undefined
@@ -60,6 +62,9 @@ export function formatStartWarning (refusal: StartRefusal, { k0sDir }: RefusedHo
 function listEvidence (refusal: InstallRefusal, { k0sDir, hasUnit, storageFlags, askedUrls }: RefusedHost): string[] {
   if (refusal.reason === 'NoQuorum') return [`No etcd of this cluster responds at ${refusal.absentUrls.join(', ')}`]
   if (refusal.reason === 'MemberRemoved') return [`etcd can never start again as member ${refusal.memberId}`]
+  if (refusal.reason === 'OthersHaveData') {
+    return [`This host could create a second cluster, because etcd data is reported at ${refusal.urls.join(', ')}`]
+  }
   const command = ['k0s', 'controller', ...storageFlags.map(quoteShellArg)].join(' ')
   const start = `"${command}", as in its ${hasUnit ? 'current' : 'removed'} unit`
   const evidence = [`The start guard would refuse ${start}: ${explainRefusal(refusal, k0sDir).summary}`]

@@ -5,8 +5,8 @@
  * k0s is then refused, or is not ready within two minutes, k0sctl runs `k0s reset`, which deletes etcd's data and the
  * CA keys. It leaves a host alone whose hook has failed (`InitializeK0s` and `InstallControllers` in k0sctl 0.32).
  *
- * So the hook fails only if that reset could destroy the last copy of something. Any other failure would stop an apply
- * that succeeds on plain k0s.
+ * So the hook fails only if that reset could destroy the last copy of something, or if a host that was reset would
+ * create a second cluster. Any other failure would stop an apply that succeeds on plain k0s.
  */
 import { resolve } from 'node:path'
 import { parseControllerFlags } from '../k0s/command.ts'
@@ -36,25 +36,31 @@ export interface K0sInstallFacts extends K0sStartFacts {
   readonly isOtherControllerServing: boolean
   /** The state of the peer port of each other known controller. Empty if they were not tried. */
   readonly formerPeerPorts: ReadonlyArray<DialResult['port']>
+  /** The join API URLs of the other controllers whose servers state that they have etcd data. */
+  readonly urlsWithData: readonly string[]
 }
 
 export type InstallRefusal =
   | StartRefusal
   | { readonly kind: 'refuse', readonly reason: 'NoQuorum', readonly absentUrls: readonly string[] }
   | { readonly kind: 'refuse', readonly reason: 'MemberRemoved', readonly memberId: string }
+  | { readonly kind: 'refuse', readonly reason: 'OthersHaveData', readonly urls: readonly string[] }
 
 export type K0sInstallDecision =
   /** `startRefusal` is set if the guard would refuse to start k0s as it is set up now. */
   | { readonly kind: 'install', readonly startRefusal?: StartRefusal | undefined }
-  /** This host was reset, and no other controller of its cluster runs etcd. The installer forgets that cluster. */
+  /** This host was reset, and no other controller runs etcd or states that it has data. Its cluster is forgotten. */
   | { readonly kind: 'install-as-new' }
   | InstallRefusal
 
 /** Refuses an install if k0s would not come up, and a reset could destroy the last copy of the data or the keys. */
 export function decideK0sInstall (facts: K0sInstallFacts): K0sInstallDecision {
   const wasReset = facts.data.kind === 'none' && isResetProven(facts)
-  const hasClusterEnded = wasReset && (hasAlwaysBeenAlone(facts.record) || haveOthersStopped(facts))
-  if (hasClusterEnded) return { kind: 'install-as-new' }
+  if (wasReset && (hasAlwaysBeenAlone(facts.record) || haveOthersStopped(facts))) {
+    // A controller that is only stopped has a closed peer port too.
+    const { urlsWithData: urls } = facts
+    return urls.length > 0 ? { kind: 'refuse', reason: 'OthersHaveData', urls } : { kind: 'install-as-new' }
+  }
 
   const start = predictStart(facts)
   switch (start.kind) {

@@ -2,7 +2,9 @@
 import { existsSync } from 'node:fs'
 import { parseControllerFlags } from '../k0s/command.ts'
 import { DEFAULT_CONFIG_FILE, readK0sConfig, readStartupConfig } from '../k0s/config.ts'
-import { dialFormerPeers, isAnyControllerServing, listCandidateUrls } from '../k0s/controllers.ts'
+import {
+  dialFormerPeers, findControllersWithData, isAnyControllerServing, listCandidateUrls
+} from '../k0s/controllers.ts'
 import { createPeerPortListener } from '../k0s/peer-port.ts'
 import type { StartRecord } from '../k0s/record-rules.ts'
 import { GUARD_DIR, readStartRecord } from '../k0s/record.ts'
@@ -104,6 +106,8 @@ export async function waitForAssessment (
 function isFinal ({ decision, host }: Assessment): boolean {
   const lacksQuorum = decision.kind === 'refuse' && decision.reason === 'NoQuorum'
   if (lacksQuorum) return false
+  // If that server went silent during a wait, its data would still be there.
+  if (decision.kind === 'refuse' && decision.reason === 'OthersHaveData') return true
   return decision.kind === 'install' || host.askedUrls.length === 0
 }
 
@@ -137,7 +141,8 @@ async function assess (requestedDir: string | undefined, callers: readonly strin
     // Unreadable data or certificates prove nothing, and only etcd may reject them.
     membership: hasMember ? await inspectMembership(paths).catch(() => VIABLE) : VIABLE,
     isOtherControllerServing: await isAnyControllerServing(askedUrls, k0sDir, record?.caCert),
-    formerPeerPorts: mayRejoin ? await dialFormerPeers(record, askedUrls) : []
+    formerPeerPorts: mayRejoin ? await dialFormerPeers(record, askedUrls) : [],
+    urlsWithData: await findControllersWithData(askedUrls, record?.caCert)
   })
   const host = { k0sDir, hasUnit, storageFlags: facts.storageFlags ?? [], askedUrls }
   return { decision, host }

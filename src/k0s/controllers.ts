@@ -1,4 +1,4 @@
-/** Lists the other controllers of a k0s cluster, and checks whether one of them is serving. */
+/** Lists the other controllers of a k0s cluster, and checks whether they are serving or have data. */
 import { isIP } from 'node:net'
 import { join } from 'node:path'
 import type { ClusterView } from '../admission/rules/types.ts'
@@ -7,6 +7,7 @@ import { identifyResponder } from '../api/identify.ts'
 import type { DialResult } from '../lib/dial.ts'
 import { isStarted, PEER_PORT } from '../lib/etcd.ts'
 import type { Member } from '../lib/etcd.ts'
+import { BOOLEAN, jsonParser } from '../lib/json.ts'
 import { formatUrl, isLocalAddress, listHosts } from '../lib/net.ts'
 import { readStateFile } from '../lib/state-file.ts'
 import type { K0sConfig } from './config.ts'
@@ -15,6 +16,11 @@ import { MAX_CONTROLLERS, probePeerPort } from './peer-port.ts'
 import type { StartRecord } from './record-rules.ts'
 
 const PROBE_TIMEOUT_MS = 5_000
+const MAX_BODY_LENGTH = 1_024
+
+export const DATA_PATH = '/v1beta1/k0s/data'
+export const DATA_STATEMENT = { type: 'object', properties: { hasData: BOOLEAN }, required: ['hasData'] } as const
+const parseDataStatement = jsonParser(DATA_STATEMENT)
 
 /**
  * Returns the join API URLs of the other members, except for a learner that has never started.
@@ -82,6 +88,26 @@ export async function isAnyControllerServing (
   caCerts.delete('')
   const probes = [...caCerts].flatMap(caCert => urls.map(async url => isServing(url, caCert)))
   return (await Promise.all(probes)).includes(true)
+}
+
+/**
+ * Returns the URLs whose servers state that their controller has etcd data. Never rejects.
+ * @param caCert the PEM CA of this host's former cluster. A server with another one is ignored.
+ */
+export async function findControllersWithData (urls: readonly string[], caCert: string | undefined): Promise<string[]> {
+  if (caCert === undefined || caCert === '') return []
+  const statements = await Promise.all(urls.map(async url => statesData(url, caCert)))
+  return urls.filter((_, index) => statements[index] === true)
+}
+
+async function statesData (url: string, caCert: string): Promise<boolean> {
+  const options = { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS), maxBodyLength: MAX_BODY_LENGTH }
+  try {
+    const { text } = await requestVerified(new URL(DATA_PATH, url), caCert, options)
+    return parseDataStatement(text)?.hasData === true
+  } catch {
+    return false
+  }
 }
 
 async function isServing (url: string, caCert: string): Promise<boolean> {

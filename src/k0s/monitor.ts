@@ -19,6 +19,7 @@ import { createAnnouncer, readControllerAddresses } from './announce.ts'
 import { describeAttachment } from './attachment.ts'
 import type { AttachmentFlags } from './attachment.ts'
 import { readK0sConfig } from './config.ts'
+import { createDataRoute } from './data-route.ts'
 import { readIdentity } from './identity.ts'
 import type { ClusterIdentity } from './identity.ts'
 import { findLocalMember } from './local-member.ts'
@@ -34,8 +35,10 @@ const RECHECK_INTERVAL_MS = 10_000
 
 /** Extends the backend of a server with --k0s. */
 export async function attachToK0s (backend: Backend, k0sDir: string, flags: AttachmentFlags): Promise<Backend> {
-  const attachment = describeAttachment(await readK0sConfig(k0sDir), flags)
-  return { ...backend, k0s: attachment, plugins: [...backend.plugins, createMonitor(attachment)] }
+  const config = await readK0sConfig(k0sDir)
+  const attachment = describeAttachment(config, flags)
+  const plugins = [...backend.plugins, createMonitor(attachment), createDataRoute(config, attachment.recordDir)]
+  return { ...backend, k0s: attachment, plugins }
 }
 
 /** Returns a plugin that surveys the controllers periodically and after membership changes. */

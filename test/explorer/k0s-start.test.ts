@@ -52,6 +52,7 @@ t.test('the explorer finds the faults of simpler rules', async t => {
     [ONE_CLUSTER, { recordVoter: (_record, setup, cluster) => RULES.recordVoter(undefined, setup, cluster) }],
     [STARTS_OVER, { recordVoter: (_record, setup) => RULES.recordVoter(undefined, setup) }],
     [ONE_CLUSTER, assume({ formerPeerPorts: ['closed'] })],
+    [ONE_CLUSTER, assume({ urlsWithData: [] })],
     [STARTS_OVER, assume({ formerPeerPorts: ['unknown'] })],
     [INSTALLS, assume({ hasAccount: true })],
     [INSTALLS, assume({ isOtherControllerServing: false })]

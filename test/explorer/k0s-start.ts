@@ -199,7 +199,9 @@ interface Apply {
 }
 
 /** What the other controllers may do, and how their peer ports then look. */
-const PEER_PORTS = { 'serve': 'open', 'lack quorum': 'open', 'are silent': 'unknown', 'run no etcd': 'closed' } as const
+const PEER_PORTS = {
+  'serve': 'open', 'lack quorum': 'open', 'are silent': 'unknown', 'are stopped': 'closed', 'run no etcd': 'closed'
+} as const
 const ROUTES = ['with --force', 'without a unit', 'after k0s reset', 'after k0s reset, with its own CA'] as const
 
 function listApplies (world: World, rules: Rules): Transition[] {
@@ -225,7 +227,8 @@ function runHook (world: World, apply: Apply, rules: Rules): K0sInstallDecision 
     recordError: undefined,
     membership: { kind: 'viable' },
     isOtherControllerServing: apply.others === 'serve',
-    formerPeerPorts: (world.record.otherControllers ?? []).map(() => PEER_PORTS[apply.others])
+    formerPeerPorts: (world.record.otherControllers ?? []).map(() => PEER_PORTS[apply.others]),
+    urlsWithData: apply.others === 'are stopped' ? world.record.otherControllers ?? [] : []
   })
 }
 
@@ -253,7 +256,7 @@ function mustInstall (world: World, apply: Apply): boolean {
   const disk = findVisibleDisk(world)
   if (OBSERVED[disk].kind !== 'none') return disk === 'voter'
   const wasNeverVoter = world.record.role === 'none' || world.record.role === 'joiner'
-  return wasNeverVoter || followsReset(apply) || apply.others === 'serve'
+  return wasNeverVoter || (followsReset(apply) && apply.others !== 'are stopped') || apply.others === 'serve'
 }
 
 /** Data that is there always counts. A late disk, which may be mounted before the reset, counts like the keys. */

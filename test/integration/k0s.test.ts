@@ -1,6 +1,7 @@
-import { rename } from 'node:fs/promises'
+import { rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { findControllersWithData, readCaCert } from '../../src/k0s/controllers.ts'
 import { readStartRecord } from '../../src/k0s/record.ts'
 import { createCa } from '../../src/pki/certificates.ts'
 import { decodeJoinToken } from '../../src/tokens/join-token.ts'
@@ -82,4 +83,18 @@ t.test('serve --k0s waits until k0s has created its files', async t => {
   await until('the server is waiting', () => server.output().includes('waiting for k0s'))
   await startK0s(t, k0sDir)
   t.ok(await server.waitForLog({ event: 'ready' }))
+})
+
+t.test('the server of a stopped controller states that it has data, until a reset deletes that', async t => {
+  const dir = await temporaryDirectory(t)
+  const k0s = await startK0s(t, dir, { dataDir: join(dir, 'etcd') })
+  const server = await startK0sServer(t, k0s)
+  const urls = [`https://127.0.0.1:${server.port}`]
+  const caCert = await readCaCert(dir)
+  k0s.kubernetes.responseStatus = 503
+  await k0s.etcd.stop()
+  t.same(await findControllersWithData([...urls, await freeUrl('https')], caCert), urls)
+  t.same(await findControllersWithData(urls, (await createCa('kubernetes-ca')).cert), [], 'another cluster')
+  for (const name of ['etcd', 'pki']) await rm(join(dir, name), { recursive: true })
+  t.same(await findControllersWithData(urls, caCert), [])
 })

@@ -117,6 +117,11 @@ t.test('a reset controller creates no cluster while a former peer is silent', as
   t.notOk(await first.check('test -e /var/lib/k0s/etcd/member'))
 })
 
+t.test('a reset controller creates no cluster while its former peers are stopped, and have data', async t => {
+  t.match(await k0sctl.run('apply --force'), { code: 1, output: /stopped controllers have the cluster's data/ })
+  t.notOk(await first.check('test -e /var/lib/k0s/etcd/member'))
+})
+
 t.test('a backup brings back controllers that have all been reset', async t => {
   for (const controller of [second, third]) await controller.mustRun('k0s reset')
   await k0sctl.mustRun(`apply --restore-from ${backup}`)

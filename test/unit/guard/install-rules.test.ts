@@ -33,7 +33,8 @@ const STOPPED_VOTER: K0sInstallFacts = {
   recordError: undefined,
   membership: { kind: 'viable' },
   isOtherControllerServing: false,
-  formerPeerPorts: []
+  formerPeerPorts: [],
+  urlsWithData: []
 }
 
 type Change = Partial<K0sInstallFacts>
@@ -48,6 +49,7 @@ const SERVED: Change = { isOtherControllerServing: true }
 const ALONE: Change = { record: { ...VOTER, otherControllers: [] } }
 const OTHERS_STOPPED: Change = { record: { ...VOTER, caCert: 'ca' }, formerPeerPorts: ['closed', 'closed'] }
 const ALL_RESET: Change = { ...RESET, ...OTHERS_STOPPED }
+const WITH_DATA: Change = { urlsWithData: ['https://10.0.0.2:9443'] }
 const REJOINER: Change = { ...NO_DATA, ...NO_UNIT, record: { ...VOTER, role: 'rejoiner' } }
 const NEVER_HAD_ACCOUNT: Change = { record: { ...VOTER, otherControllers: [], hadAccount: false } }
 
@@ -109,6 +111,8 @@ const TABLE: Readonly<Record<string, readonly [Change, InstallRefusal['reason'] 
 
   'the reset of every controller': [ALL_RESET, 'install-as-new'],
   'the reset of every controller, and a new CA': [{ ...ALL_RESET, hasCa: true }, 'install-as-new'],
+  'a reset beside a stopped controller that has data': [{ ...ALL_RESET, ...WITH_DATA }, 'OthersHaveData'],
+  'a reset beside a serving controller that has data': [{ ...ALL_RESET, ...WITH_DATA, ...SERVED }, 'install'],
   'a reset beside an etcd without quorum': [{ ...ALL_RESET, formerPeerPorts: ['closed', 'open'] }, 'install'],
   'a reset beside a silent host': [{ ...ALL_RESET, formerPeerPorts: ['closed', 'unknown'] }, 'install'],
   'a reset, and no former peer was tried': [{ ...ALL_RESET, formerPeerPorts: [] }, 'install'],

@@ -31,3 +31,8 @@ t.test('the k0s installer waits only if another controller could change its deci
   t.strictSame(await wait(() => AS_NEW, []), [AS_NEW, 0])
   t.strictSame(await wait(() => NO_QUORUM, []), [NO_QUORUM, 45_000])
 })
+
+t.test('a server that has stated that it has data is not outwaited', async t => {
+  const refusal = { kind: 'refuse', reason: 'OthersHaveData', urls: OTHERS } as const
+  t.strictSame(await wait(nowMs => nowMs === 3_000 ? refusal : AS_NEW, OTHERS), [refusal, 3_000])
+})
