@@ -13,9 +13,10 @@ import {
   asMemberOwner, isAdmitted, readMemberFile, updateMembership, withMemberLock
 } from '../member/state/member-file.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
+import { updateRotation } from '../member/state/rotation-file.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
 import { apiCertificateFiles, asServerOwner, readServerFile, serverFilePath } from '../server/server-file.ts'
-import { eraseCaKeys, readCaKeys } from '../trust/member-store.ts'
+import { eraseCaKeys, readCaKeys, readReplacedKeys } from '../trust/member-store.ts'
 import { eraseCopies } from './erase-copies.ts'
 import { fetchKeyStatement } from './key-proof.ts'
 import { decideErase, describeCopies, describeLastingAccess, isFromPeer } from './rules.ts'
@@ -60,11 +61,18 @@ async function withLock<T> (memberDir: MemberDir, work: () => Promise<T>): Promi
 async function erase (memberDir: MemberDir): Promise<Erasure> {
   const member = await readMemberFile(memberDir)
   if (!isAdmitted(member)) return { kind: 'keep', reason: 'member' }
-  const keys = await readCaKeys(memberDir)
-  const hasCaKeys = keys.length > 0
-  const serverUrls = hasCaKeys ? listApiUrls(await readKnownPeers(memberDir, member)) : []
-  const statement = await fetchKeyStatement(serverUrls, keys, other => isFromPeer(member, other))
-  const decision = decideErase({ member, hasCaKeys, statement })
+  // An interrupted step may have left the keys of two CAs. A damaged record must not prevent the erasure.
+  await updateRotation(memberDir).catch(() => undefined)
+  let keys = await readCaKeys(memberDir)
+  let decision = await askPeers(memberDir, member, keys)
+  const replacedKeys = await readReplacedKeys(memberDir, member)
+  if (decision.kind === 'keep' && decision.reason === 'last-copy' && replacedKeys.length > 0) {
+    // No member can finish a rotation while a voter has only the old keys, so the cluster needs no new ones.
+    keys = replacedKeys
+    decision = await askPeers(memberDir, member, keys)
+    // This retires the new CAs, so that their copies are erased too, and a rerun asks for the old keys.
+    if (decision.kind === 'erase') await updateRotation(memberDir, rotation => ({ ...rotation, phase: 'abandoned' }))
+  }
   if (decision.kind === 'keep') return decision
 
   // A member that was removed while it was down must not try to start without its keys.
@@ -74,7 +82,15 @@ async function erase (memberDir: MemberDir): Promise<Erasure> {
     for (const port of ['peer', 'client'] as const) await removePair(memberDir.leafFiles(port))
   })
   // These go last, because a large backup takes minutes and may not fit on the disk twice.
-  return { ...decision, copies: await eraseCopies(memberDir, { ...member, phase: 'left' }, keys) }
+  const { retiredCas } = await readMemberFile(memberDir) ?? member
+  return { ...decision, copies: await eraseCopies(memberDir, { ...member, phase: 'left', retiredCas }, keys) }
+}
+
+async function askPeers (memberDir: MemberDir, member: AdmittedMember, keys: readonly string[]): Promise<EraseDecision> {
+  const hasCaKeys = keys.length > 0
+  const serverUrls = hasCaKeys ? listApiUrls(await readKnownPeers(memberDir, member)) : []
+  const statement = await fetchKeyStatement(serverUrls, keys, other => isFromPeer(member, other))
+  return decideErase({ member, hasCaKeys, statement })
 }
 
 /** With the key of the API's certificate, a host could collect the tokens of joiners. */
@@ -106,7 +122,8 @@ async function describeOutcome (
     return [...sentences, ...describeCopies(decision.copies ?? [])]
   }
   if (decision.reason === 'last-copy') {
-    sentences.push(`Kept the keys in ${pkiDir}, because no other node was seen to have the CA keys. ${RETRY_HINT}`)
+    sentences.push(`Kept the keys in ${pkiDir}, because no other node was seen to have the CA keys. If the ` +
+      'cluster\'s servers were down, run `lockkeeper leave` again. Otherwise move that directory off this host.')
   } else {
     sentences.push(`Kept the keys in ${pkiDir}, because the member is not known to have left.`)
   }

@@ -6,7 +6,7 @@ import type { MemberDir } from '../member/state/directory.ts'
 import { isActive, readMemberFile } from '../member/state/member-file.ts'
 import { Problem } from '../plugins/problems.ts'
 import { PEER_LIMIT } from '../plugins/rate-limit.ts'
-import { readCaKeys } from '../trust/member-store.ts'
+import { readCaKeys, readReplacedKeys } from '../trust/member-store.ts'
 import { createKeyProof, KEY_PROOF, KEY_PROOF_PATH } from './key-proof.ts'
 
 const SCHEMA = {
@@ -29,7 +29,9 @@ export function createKeyProofRoute (memberDir: MemberDir): FastifyPluginAsyncTy
       }
       const memberIds = view.members.map(({ id }) => hexId(id))
       const statement = { clusterId: hexId(memberId(view.clusterId)), holderId: member.memberId, memberIds }
-      const { hmacs } = createKeyProof(statement, request.query.nonce, await readCaKeys(memberDir))
+      // A host that has left may not have started the rotation that this node is in.
+      const keys = new Set([...await readCaKeys(memberDir), ...await readReplacedKeys(memberDir, member)])
+      const { hmacs } = createKeyProof(statement, request.query.nonce, [...keys])
       return { ...statement, hmacs: [...hmacs] }
     })
   }

@@ -76,14 +76,7 @@ export async function createRotation (
     return
   }
   const old = await readOldCas(memberDir)
-  const stored = await withMemberEtcd(member, readProgress)
-  const { started, finished } = groupByProgress(stored)
-  const others = [...started, ...finished].filter(other => findSelf({ members: [other] }, member) === undefined)
-  if (others.length > 0) {
-    throw refuseRotation(START, {
-      summary: `one is under way on ${formatMembers(others)}`, hint: `Pass its token with --token-file. ${TOKEN_HINT}`
-    })
-  }
+  const stored = await requireNoneElsewhere(member)
   const blocker = findReplacementBlocker([
     { old: old.etcd.cert, next: pki.etcdCa.cert }, { old: old.cluster.cert, next: pki.clusterCa.cert }
   ])
@@ -92,10 +85,29 @@ export async function createRotation (
   const urls = { members: stored.members.flatMap(({ peerUrls, clientUrls }) => [...peerUrls, ...clientUrls]), servers }
   await requireUsableCas(memberDir, { old, next }, urls)
 
-  const readiness = await awaitReadiness(memberDir, member, onWait)
+  let readiness = await awaitReadiness(memberDir, member, onWait)
+  if (readiness.kind === 'ask') {
+    await confirm(readiness.question)
+    // The question may have been open for hours.
+    readiness = await awaitReadiness(memberDir, member, onWait)
+  }
   if (readiness.kind === 'refuse') throw refuseRotation(START, readiness.blocker)
-  if (readiness.kind === 'ask') await confirm(readiness.question)
-  await begin(memberDir, member, { bearer: formatToken(generateToken()), servers }, old, next)
+  await requireNoneElsewhere(member)
+  const begun = await begin(memberDir, member, { bearer: formatToken(generateToken()), servers }, old, next)
+  if (isChosen && !isSameCa(begun.etcd.next.cert, pki.etcdCa.cert)) throw refuseOtherRotation()
+}
+
+/** Checks that no other member has started a rotation, and returns what etcd has. */
+async function requireNoneElsewhere (member: ActiveMember): Promise<StoredProgress> {
+  const stored = await withMemberEtcd(member, readProgress)
+  const { started, finished } = groupByProgress(stored)
+  const others = [...started, ...finished].filter(other => findSelf({ members: [other] }, member) === undefined)
+  if (others.length > 0) {
+    throw refuseRotation(START, {
+      summary: `one is under way on ${formatMembers(others)}`, hint: `Pass its token with --token-file. ${TOKEN_HINT}`
+    })
+  }
+  return stored
 }
 
 /** A member without a server learns only at its next sync that the last rotation is complete. */
@@ -141,7 +153,8 @@ export async function joinRotation (memberDir: MemberDir, member: ActiveMember, 
   const isOwnCluster = grant.clusterId === member.clusterId && isVouchedFor
   if (!isOwnCluster) throw refuseRotation(START, { summary: 'the token is for another cluster', hint: TOKEN_HINT })
   await requireUsableCas(memberDir, { old, next: grant }, { members: [member.peerUrl, member.clientUrl], servers: [] })
-  await begin(memberDir, member, { bearer: token.bearer, servers: listServers(token) }, old, grant)
+  const begun = await begin(memberDir, member, { bearer: token.bearer, servers: listServers(token) }, old, grant)
+  if (begun.bearer !== token.bearer) throw refuseOtherRotation()
 }
 
 function isCrossSigned ({ cert, cross }: NewCa, signer: StoredCa): boolean {
@@ -204,11 +217,12 @@ async function requireUsableCas (
   if (problem !== undefined) throw refuseRotation(START, { summary: problem })
 }
 
+/** @returns the rotation in which the member takes part, which a concurrent command may have begun */
 async function begin (
   memberDir: MemberDir, { memberId }: ActiveMember, { bearer, servers }: Pick<Rotation, 'bearer' | 'servers'>,
   old: OldCas, next: NewCas
-): Promise<void> {
-  await beginRotation(memberDir, {
+): Promise<Rotation> {
+  const rotation = await beginRotation(memberDir, {
     memberId,
     phase: 'started',
     bearer,
@@ -217,6 +231,11 @@ async function begin (
     leafKeys: { peer: await generateLeafKey(), client: await generateLeafKey() },
     etcd: { old: old.etcd, next: next.etcd },
     cluster: { old: old.cluster, next: next.cluster }
+  })
+  if (rotation !== undefined) return rotation
+  throw refuseRotation(START, {
+    summary: 'this node\'s member has left, or its CAs have changed, since this command began',
+    hint: 'Run it again on a node that is a member'
   })
 }
 

@@ -49,6 +49,8 @@ export async function loadApiCertificate (context: StartupContext, pki: ServerPk
 }
 
 async function ensureApiCertificate ({ flags, host, settings }: StartupContext, pki: ServerPki): Promise<CertifiedKey> {
+  // `leave` erases the API's key too, which a server that still runs must not replace from the CA in its memory.
+  if (pki.isErased?.() === true) throw new UsageError('cannot issue the API certificate: the CA keys have been erased')
   const { dataDir, san = [] } = flags
   const externalUrl = settings()['external-url']
   const files = apiCertificateFiles(dataDir)

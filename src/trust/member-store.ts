@@ -135,6 +135,16 @@ export async function readCaKeys (directory: MemberRoot): Promise<string[]> {
   return keys.filter(key => key !== undefined)
 }
 
+/**
+ * Like {@link readCaKeys}, for the keys that a member would have again if it abandoned its rotation.
+ * @returns none unless it has started one, and has not finished
+ */
+export async function readReplacedKeys (directory: MemberRoot, member: TrustFields): Promise<string[]> {
+  const { ca, clusterCa, phase } = await readStoredTrust(directory, member)
+  if (phase !== 'started' || ca?.replaces?.key === undefined) return []
+  return [ca.replaces.key, clusterCa?.replaces?.key, clusterCa?.saKey].filter(key => key !== undefined)
+}
+
 /** Deletes a member's CA keys. Idempotent. */
 export async function eraseCaKeys (directory: MemberRoot): Promise<void> {
   const { etcd, clusterDir } = locateMemberCas(directory)

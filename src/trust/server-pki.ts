@@ -2,6 +2,7 @@
  * Selects the CAs that a server uses: those that the local member holds, or those in `--pki-dir`. A server never sends
  * joiners a CA that it generated only for its API certificate.
  */
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { LockkeeperError } from '../lib/errors.ts'
 import { isSameCa } from '../pki/authority.ts'
@@ -31,6 +32,8 @@ export interface ServerPki extends SharedPki {
   /** Issues the API certificate, unless one is configured. */
   readonly serverCa: CertifiedKey
   readonly serverCaFile: string
+  /** Reports whether a member's CA keys are gone from its disk, as after it has left. */
+  readonly isErased?: () => boolean
 }
 
 /**
@@ -57,7 +60,8 @@ export async function loadMemberPki (directory: MemberRoot, readTrust: () => Pro
       readEtcdCa: async () => requireLoaded((await readIssuers()).etcdCa, etcdCa),
       readClusterCa: async () => requireLoaded((await readIssuers()).clusterCa, clusterCa)
     },
-    caKeyFile: files.etcd.key
+    caKeyFile: files.etcd.key,
+    isErased: () => !existsSync(files.etcd.key)
   }
 }
 

@@ -32,7 +32,7 @@ import { replaceHint } from '../remedies.ts'
 import { findCertificates, readTrust } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
-import { memberCredentials, withMemberLock } from '../state/member-file.ts'
+import { memberCredentials, readMemberFile, withMemberLock } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { findPendingLeafKey } from '../state/rotation-file.ts'
 
@@ -222,6 +222,8 @@ async function renewThroughServer (
   if (!result.ok) return result
 
   return withMemberLock(memberDir, async () => {
+    // A member that has left may have had its keys erased since the request.
+    if ((await readMemberFile(memberDir))?.phase === 'left') return { ok: false, message: 'the member has left' }
     const currentKey = await readKey(files)
     if (currentKey !== previousKey) {
       const isRenewed = await readPair(files).catch(() => undefined) !== undefined

@@ -2,11 +2,12 @@
 import { isIssuedBy } from '../../pki/authority.ts'
 import type { EtcdPort } from '../../pki/certificates.ts'
 import { readPair } from '../../pki/files.ts'
-import { listRetiredCas, writeRotatedCas } from '../../trust/member-store.ts'
+import { listRetiredCas, readStoredTrust, writeRotatedCas } from '../../trust/member-store.ts'
 import {
   hasRotationRecord, readRotationRecord, removeRotationRecord, writeRotationRecord
 } from '../../trust/rotation-record.ts'
 import type { Rotation } from '../../trust/rotation-record.ts'
+import type { StoredCa } from '../../trust/trust.ts'
 import { readHolderUptimeMs } from '../storage/holder.ts'
 import type { MemberDir } from './directory.ts'
 import { isActive, readMemberFile, withMemberLock } from './member-file.ts'
@@ -46,12 +47,26 @@ export async function updateRotation (
   })
 }
 
-/** Makes the member take part in a rotation, unless another command just has. */
-export async function beginRotation (memberDir: MemberDir, rotation: Rotation): Promise<void> {
-  await withMemberLock(memberDir, async () => {
-    if (await readRotation(memberDir) === undefined) await writeRotationRecord(memberDir, rotation)
+/**
+ * Makes the member take part in a rotation, unless another command just has. The caller may have waited since it read
+ * the member and the old CAs, and the record must not bring back keys that have been erased or replaced meanwhile.
+ * @returns the rotation in which the member takes part now, or undefined if the member or its CAs have changed
+ */
+export async function beginRotation (memberDir: MemberDir, rotation: Rotation): Promise<Rotation | undefined> {
+  const isTakingPart = await withMemberLock(memberDir, async () => {
+    const member = await readMemberFile(memberDir)
+    if (!isActive(member) || member.memberId !== rotation.memberId) return false
+    if (await readRotation(memberDir) !== undefined) return true
+    const { ca, clusterCa } = await readStoredTrust(memberDir, member)
+    if (!isUnchanged(ca, rotation.etcd.old) || !isUnchanged(clusterCa, rotation.cluster.old)) return false
+    await writeRotationRecord(memberDir, rotation)
+    return true
   })
-  await updateRotation(memberDir)
+  return isTakingPart ? updateRotation(memberDir) : undefined
+}
+
+function isUnchanged (stored: StoredCa | undefined, { cert, key }: StoredCa): boolean {
+  return stored?.cert === cert && stored.key === key
 }
 
 /** Forgets the rotation of a member whose files are about to be replaced, so that no process writes its CAs again. */

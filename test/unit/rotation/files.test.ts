@@ -21,16 +21,22 @@ import {
 import { chainsTo, isIssuedBy } from '../../../src/pki/authority.ts'
 import type { CertifiedKey } from '../../../src/pki/certificates.ts'
 import { readPair } from '../../../src/pki/files.ts'
+import { loadApiCertificate } from '../../../src/server/certificate.ts'
+import type { StartupContext } from '../../../src/server/context.ts'
+import { apiCertificateFiles } from '../../../src/server/server-file.ts'
 import { locateMemberCas } from '../../../src/trust/layout.ts'
-import { eraseCaKeys } from '../../../src/trust/member-store.ts'
+import { eraseCaKeys, readCaKeys, storeCas } from '../../../src/trust/member-store.ts'
 import { createClusterPki } from '../../../src/trust/pki-dir.ts'
+import { writeRotationRecord } from '../../../src/trust/rotation-record.ts'
 import type { Rotation } from '../../../src/trust/rotation-record.ts'
+import { loadMemberPki } from '../../../src/trust/server-pki.ts'
 import { isRetired, selectClusterPki, selectIssuer } from '../../../src/trust/trust.ts'
 import { writeMemberFile } from '../../support/member-file.ts'
 import { createMemoryStore } from '../../support/memory-store.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 import { loadPki } from '../member/fixtures.ts'
 import { BEARER, CLUSTER_CA, createNode, ETCD_CA } from './helpers.ts'
+import type { TestNode } from './helpers.ts'
 
 const { old, next } = ETCD_CA
 
@@ -155,7 +161,8 @@ t.test('a member without the CA keys drops the cross-certificate without a serve
   const withoutKeys = (change: Rotation['etcd']): Rotation['etcd'] =>
     ({ old: { cert: change.old.cert }, next: { ...change.next, key: undefined } })
   const keyless = { etcd: withoutKeys(rotation.etcd), cluster: withoutKeys(rotation.cluster) }
-  await beginRotation(memberDir, { ...rotation, ...keyless, phase: 'finishing' })
+  await writeRotationRecord(memberDir, { ...rotation, ...keyless, phase: 'finishing' })
+  await updateRotation(memberDir)
   t.equal(await renew(), undefined)
   t.notOk(chainsTo(await readFile(memberDir.leafFiles('client').cert, 'utf8'), old.cert))
   t.ok(chainsTo(await readFile(memberDir.leafFiles().cert, 'utf8'), old.cert))
@@ -205,4 +212,40 @@ t.test('abandoning a rotation takes its change of a fence back', async t => {
   const [record] = await readSavedRecords(memberDir, member)
   t.ok(isAuthenticRecord(record!, old.cert) && isAuthenticNotice(record!.notice, old.cert))
   t.notOk(record!.notice.hasNewCa)
+})
+
+t.test('a start that has waited writes no keys if the member or its CAs have changed meanwhile', async t => {
+  const changes: Record<string, (node: TestNode) => Promise<void>> = {
+    'it has left': async ({ memberDir, member }) => writeMemberFile(memberDir, { ...member, phase: 'left' }),
+    'it has rejoined': async ({ memberDir, member }) => writeMemberFile(memberDir, { ...member, memberId: 'f' }),
+    'its keys are erased': async ({ memberDir }) => eraseCaKeys(memberDir),
+    'it has other CAs': async ({ memberDir }) => storeCas(memberDir, { ca: next, clusterCa: undefined })
+  }
+  for (const [name, change] of Object.entries(changes)) {
+    const node = await createNode(t, 1)
+    await change(node)
+    const keys = await readCaKeys(node.memberDir)
+    t.equal(await beginRotation(node.memberDir, node.rotation), undefined, name)
+    t.same(await readCaKeys(node.memberDir), keys, name)
+    t.notOk(existsSync(locateMemberCas(node.memberDir).rotation), name)
+  }
+})
+
+t.test('of two concurrent starts, the later one learns of the other', async t => {
+  const { memberDir, rotation } = await createNode(t, 1)
+  await beginRotation(memberDir, rotation)
+  t.has(await beginRotation(memberDir, { ...rotation, bearer: 'other' }), { bearer: BEARER })
+})
+
+t.test('a server that still runs does not replace its key after an erasure', async t => {
+  const { memberDir } = await createNode(t, 1)
+  const pki = await loadMemberPki(memberDir, async () => readTrust(memberDir))
+  const dataDir = scratchDirectory(t)
+  const context = { flags: { dataDir }, host: '127.0.0.1', settings: () => ({}) } as unknown as StartupContext
+  await loadApiCertificate(context, pki)
+  await eraseCaKeys(memberDir)
+  const { key } = apiCertificateFiles(dataDir)
+  await rm(key)
+  await t.rejects(loadApiCertificate(context, pki), /erased/)
+  t.notOk(existsSync(key))
 })

@@ -1,4 +1,5 @@
 import { EventEmitter, once } from 'node:events'
+import { existsSync } from 'node:fs'
 import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
@@ -18,6 +19,7 @@ import { readPair, writePair } from '../../../../src/pki/files.ts'
 import type { KeyPairPaths } from '../../../../src/pki/files.ts'
 import { localNames } from '../../../../src/pki/leaf.ts'
 import { storeCas } from '../../../../src/trust/member-store.ts'
+import { writeMemberFile } from '../../../support/member-file.ts'
 import { joinPlatform } from '../fixtures.ts'
 
 const DAY_MS = 24 * 3_600_000
@@ -70,6 +72,18 @@ t.test('replaces lost certificates through the server', async t => {
   await rm(pkiDir, { recursive: true })
   t.match(await ensureCertificates(context, member), { ca: join(pkiDir, 'ca.crt'), peer: files })
   t.ok(await readPair(files))
+})
+
+t.test('writes no key if the member leaves while it waits for the server', async t => {
+  const { signer, files, member, context } = await setUp(t, 0)
+  await rm(files.key)
+  const signed = once(signer, 'signed')
+  const renewal = renewCertificate(context.platform, member, 'periodic', assessAddressesLocally)
+  const [respond] = await signed as [() => void]
+  await writeMemberFile(context.memberDir, { ...member, phase: 'left' })
+  respond()
+  t.match(await renewal, { message: /has left/ })
+  t.notOk(existsSync(files.key))
 })
 
 t.test('leaves the renewal of a valid certificate to the sync, so that a start waits for no server', async t => {
