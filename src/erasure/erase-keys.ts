@@ -86,7 +86,9 @@ async function erase (memberDir: MemberDir): Promise<Erasure> {
   return { ...decision, copies: await eraseCopies(memberDir, { ...member, phase: 'left', retiredCas }, keys) }
 }
 
-async function askPeers (memberDir: MemberDir, member: AdmittedMember, keys: readonly string[]): Promise<EraseDecision> {
+async function askPeers (
+  memberDir: MemberDir, member: AdmittedMember, keys: readonly string[]
+): Promise<EraseDecision> {
   const hasCaKeys = keys.length > 0
   const serverUrls = hasCaKeys ? listApiUrls(await readKnownPeers(memberDir, member)) : []
   const statement = await fetchKeyStatement(serverUrls, keys, other => isFromPeer(member, other))

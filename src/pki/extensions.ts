@@ -42,7 +42,8 @@ function describeUnsupported (extension: asn1.Extension, ca: X509Certificate): s
 function hasPlainConstraints ({ extnValue }: asn1.Extension): boolean {
   try {
     const constraints = AsnConvert.parse(extnValue, asn1.NameConstraints)
-    const subtrees = [...constraints.permittedSubtrees ?? [], ...constraints.excludedSubtrees ?? []]
+    const subtrees = [constraints.permittedSubtrees, constraints.excludedSubtrees]
+      .flatMap(list => Array.from(list ?? new asn1.GeneralSubtrees()))
     // The parser drops what it does not understand, such as the gaps in a netmask.
     const isUnderstood = Buffer.from(AsnConvert.serialize(constraints)).equals(Buffer.from(extnValue.buffer))
     return isUnderstood && subtrees.length > 0 && subtrees.every(isPlainSubtree)
