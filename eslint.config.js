@@ -76,6 +76,10 @@ export default tseslint.config(
       }, {
         selector: 'Identifier[name=/^O_(WRONLY|RDWR|CREAT|TRUNC)$/], ImportExpression[source.value=/^(node:)?fs/]',
         message: DURABLE_HINT
+      }, {
+        selector: 'CallExpression:matches([callee.property.name="listen"], [callee.object.name="socket"]' +
+          '[callee.property.name="bind"]):not(:has(Property[key.name="exclusive"]))',
+        message: 'Pass `exclusive: true`. In a worker of node:cluster, the primary would otherwise bind and share it.'
       }]
     }
   },

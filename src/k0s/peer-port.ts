@@ -49,7 +49,7 @@ export function createPeerPortListener (port = PEER_PORT): PeerPortListener {
     callers: () => [...callers],
     async open () {
       if (server !== undefined) return
-      server = createServer(greet).on('error', close).listen(port)
+      server = createServer(greet).on('error', close).listen({ port, exclusive: true })
       await once(server, 'listening').catch(close)
     },
     close

@@ -36,14 +36,16 @@ export function isLockFile (name: string): boolean {
 }
 
 /**
- * Like {@link tryLock}, but a full or read-only disk does not stop the caller: if the lock is free and its file cannot
- * be created, the caller proceeds, and takes the lock as soon as that becomes possible.
+ * Like {@link tryLock}, but a full or read-only disk does not stop the caller: if the lock is free, the caller
+ * proceeds, and takes it as soon as that becomes possible.
+ * @throws LockkeeperError with the code `LockNotCreated` if the lock's file cannot be created for any other cause
  */
 export async function tryLockDirectory (directory: string, name = DEFAULT_NAME): Promise<Unlock | undefined> {
   try {
     return await tryLock(directory, name)
   } catch (error) {
-    if (!hasErrorCode(error, 'LockNotCreated')) throw error
+    const isDiskUnwritable = error instanceof LockkeeperError && hasErrorCode(error.cause, 'ENOSPC', 'EDQUOT', 'EROFS')
+    if (!isDiskUnwritable) throw error
     const released = new AbortController()
     void lockEventually(directory, name, released.signal)
     return () => { released.abort() }
@@ -106,7 +108,7 @@ async function contend (directory: string, name: string): Promise<Unlock | undef
 
   let isWinner = false
   try {
-    await once(server.listen(tempPath), 'listening')
+    await once(server.listen({ path: tempPath, exclusive: true }), 'listening')
     server.on('error', () => undefined) // A failure to accept a probe does not affect the lock.
     allowAllUsers(tempPath)
     renameSync(tempPath, `${pinned}/${ownFile}`)

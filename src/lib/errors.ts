@@ -1,4 +1,5 @@
 /** Error types and helpers shared by all modules. */
+import { constants } from 'node:os'
 import type { ErrorCode } from './error-codes.ts'
 import { formatLine } from './message.ts'
 import type { Message } from './message.ts'
@@ -80,7 +81,10 @@ export function listCauses (error: unknown): Error[] {
 
 /** Reports whether `error` has one of the given codes, such as `ENOENT`. */
 export function hasErrorCode (error: unknown, ...codes: readonly string[]): boolean {
-  return error instanceof Error && 'code' in error && typeof error.code === 'string' && codes.includes(error.code)
+  if (!(error instanceof Error)) return false
+  // Node has no name for an exceeded disk quota, and reports "Unknown system error -122".
+  if ('errno' in error && error.errno === -constants.errno.EDQUOT) return codes.includes('EDQUOT')
+  return 'code' in error && typeof error.code === 'string' && codes.includes(error.code)
 }
 
 /** Returns a rejection handler that turns errors with these codes into undefined, and rethrows every other. */

@@ -137,7 +137,7 @@ export function isLocalAddress (host: string): boolean {
  * @throws the system's error, such as `EADDRINUSE`
  */
 export async function bindBriefly (host: string | undefined, port: number): Promise<AddressInfo> {
-  const server = createServer().listen(port, host)
+  const server = createServer().listen({ port, host, exclusive: true })
   await once(server, 'listening')
   const address = server.address() as AddressInfo
   server.close()

@@ -9,7 +9,8 @@ export async function listenAndAnnounce (
   app: FastifyInstance, address: { readonly port: number, readonly host: string }, announce: () => Promise<void>
 ): Promise<void> {
   app.addHook('onRequest', async () => released)
-  const announced = app.listen({ ...address, listenTextResolver: url => `listening on ${url}` }).then(announce)
+  const listenTextResolver = (url: string): string => `listening on ${url}`
+  const announced = app.listen({ ...address, exclusive: true, listenTextResolver }).then(announce)
   // Requests wait for one more turn of the event loop, so that the caller can report the start before they succeed.
   const released = announced.then(async () => setImmediate())
   // The caller gets the error, even if no request is waiting.

@@ -50,7 +50,8 @@ export async function serveStatement (spec: ListenerSpec): Promise<() => void> {
   rejectPipelining(server)
   const connections = limitOpenConnections(server, { maxConnections: MAX_CONNECTIONS })
   server.on('connection', (socket: Socket) => socket.unref())
-  await once(server.listen(listen.port, listen.host).unref(), 'listening').catch((cause: unknown) => {
+  server.listen({ port: listen.port, host: listen.host, exclusive: true }).unref()
+  await once(server, 'listening').catch((cause: unknown) => {
     throw new UsageError(`cannot listen for the other hosts: ${errorMessage(cause)}`,
       { code: 'ListenFailed', hint: `Free port ${listen.port}, which the join API will need too`, cause })
   })

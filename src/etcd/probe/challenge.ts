@@ -41,7 +41,7 @@ export async function serveChallenge (listenUrl: string, challenge: string): Pro
     if (url.startsWith(CHALLENGE_PATH)) response.end(computeProof(challenge, url.slice(CHALLENGE_PATH.length)))
     else socket.destroy()
   }).on('clientError', (_error, socket) => { socket.destroy() })
-  server.listen(Number(new URL(listenUrl).port), listenHost(urlHost(listenUrl)))
+  server.listen({ port: Number(new URL(listenUrl).port), host: listenHost(urlHost(listenUrl)), exclusive: true })
   await once(server, 'listening')
   return async () => new Promise(resolve => {
     server.close(() => { resolve() })

@@ -52,6 +52,6 @@ export async function listenForFormerPeers (peerUrl: string, signal: AbortSignal
 }
 
 async function listen (server: Server, port: string, host?: string): Promise<void> {
-  server.listen(Number(port), host)
+  server.listen({ port: Number(port), host, exclusive: true })
   await once(server, 'listening')
 }

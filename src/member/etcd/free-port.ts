@@ -77,7 +77,7 @@ async function tryReserve (port: number): Promise<boolean> {
 async function tryLockPort (address: string, port: number): Promise<(() => void) | undefined> {
   const socket = createSocket('udp4').unref()
   try {
-    await once(socket.bind(port, address), 'listening')
+    await once(socket.bind({ port, address, exclusive: true }), 'listening')
     return () => { socket.close() }
   } catch (error) {
     socket.close()

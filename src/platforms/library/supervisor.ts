@@ -2,6 +2,7 @@
 import { backUpIfDue } from '../../backup/schedule.ts'
 import { eraseKeysAfterLeaving } from '../../erasure/erase-keys.ts'
 import * as durable from '../../lib/durable.ts'
+import { hasErrorCode } from '../../lib/errors.ts'
 import { JoinError, UrgentStop } from '../../member/errors.ts'
 import { joinCluster } from '../../member/join/join.ts'
 import { removedError } from '../../member/join/phases/recover.ts'
@@ -93,6 +94,7 @@ async function runUntilEnded (
 ): Promise<void> {
   const { dataDir, signal, warn, onEtcdLog: onEtcdLine = forwardEtcdLine } = options
   const joinOptions = { ...options, platformFor: () => platform, backUpIfDue, onEtcdLine, onReady }
+  let isOwnDirectory = true
   try {
     const outcome = await runSuspendable(dataDir, {
       signal,
@@ -104,10 +106,12 @@ async function runUntilEnded (
         { hint: 'Stop that one, or change `dataDir`' })
     }
   } catch (error) {
+    // Another controller's directory is empty for a moment while several contend for its lock.
+    isOwnDirectory = !hasErrorCode(error, 'DataDirLocked')
     if (!signal.aborted) throw error
   } finally {
     // Best effort: rmdir succeeds only if the join left the directory empty.
-    await durable.rmdir(dataDir).catch(() => undefined)
+    if (isOwnDirectory) await durable.rmdir(dataDir).catch(() => undefined)
   }
   if (signal.aborted) return
   throw removedError(platform, { node: options.name, memberId: await readMoveAsideId(platform.memberDir) })

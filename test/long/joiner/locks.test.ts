@@ -57,7 +57,7 @@ t.test('a user who cannot write to the directory sees the lock, but cannot hold 
   const directory = createDirectory(t, 0o755)
   const root = startContender(t)
   const other = await startAs(t, OTHER_UID)
-  await other.run('lockIfPossible', directory)
+  t.notOk(await other.run('lockIfPossible', directory))
   t.ok(await root.run('lock', directory))
   t.ok(await other.run('isLocked', directory))
 })
@@ -111,6 +111,13 @@ t.test('a full disk does not stop the caller, who takes the lock once there is s
   t.notOk(await isLocked(directory))
   rmSync(join(directory, 'last-inode'))
   t.ok(await pollUntil(async () => isLocked(directory), { intervalMs: 50, timeoutMs: 10_000 }))
+})
+
+t.test('nor does a read-only disk', async t => {
+  const directory = createDirectory(t, 0o700)
+  execFileSync('mount', ['--types=tmpfs', '--read-only', 'tmpfs', directory])
+  t.teardown(() => { execFileSync('umount', ['--lazy', directory]) })
+  t.ok(await startContender(t).run('lockIfPossible', directory))
 })
 
 t.test('a free port is found even if a local user has locked them all', async t => {

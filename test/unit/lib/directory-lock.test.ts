@@ -69,9 +69,14 @@ t.test('ignores entries that are not sockets, and does not follow a link to one'
   release?.()
 })
 
-t.test('a directory that cannot hold a socket stops only a caller that insists on the lock', async t => {
+t.test('a directory that cannot hold a socket stops every caller, unless its disk is full or read-only', async t => {
   await t.rejects(tryLock('/proc/self', 'owner'), { code: 'LockNotCreated' })
-  const release = await tryLockDirectory('/proc/self')
-  t.ok(release)
-  release?.()
+  await t.rejects(tryLockDirectory('/proc/self'), { code: 'LockNotCreated' })
+})
+
+t.test('a worker of node:cluster holds its lock itself', async t => {
+  const directory = t.testdir()
+  const worker = startContender(t, [], { isClusterWorker: true })
+  t.ok(await worker.run('lockIfPossible', directory))
+  t.equal(await tryLockDirectory(directory), undefined)
 })
