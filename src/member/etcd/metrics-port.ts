@@ -2,15 +2,19 @@
 import { METRICS_PORT_OFF, METRICS_PORT_SETTING } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { parseListenUrls } from '../../etcd/access-flags.ts'
-import { findBindError, formatUrl, listenHost, listHosts, urlHost, urlPort } from '../../lib/net.ts'
+import { findBindError, formatUrl, isWildcard, listenHost, listHosts, urlHost, urlPort } from '../../lib/net.ts'
 import type { ExtraFlags, MemberConfig } from './config.ts'
 
 export const METRICS_FLAG = 'listen-metrics-urls'
 
 /** Returns the URLs of a metrics port. It is on the addresses of the client port, and so on no other network. */
 export function listMetricsUrls ({ listenClientUrls }: MemberConfig, port: number): string[] {
-  const hosts = new Set(listHosts(parseListenUrls(listenClientUrls.join(','))))
-  return [...hosts].map(host => formatUrl('http', host, port))
+  const hosts = listHosts(parseListenUrls(listenClientUrls.join(',')))
+  // The client URLs may differ in their ports, but one port cannot be bound twice. In Go, either wildcard covers all
+  // addresses of both families, and `localhost` is bound on IPv4.
+  const wildcard = hosts.find(isWildcard)
+  const addresses = wildcard === undefined ? hosts.map(host => host === 'localhost' ? '127.0.0.1' : host) : [wildcard]
+  return [...new Set(addresses)].map(address => formatUrl('http', address, port))
 }
 
 /** Explains why etcd could not listen at these URLs, in which case it would exit. Returns undefined if it could. */

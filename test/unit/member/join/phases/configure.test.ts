@@ -153,6 +153,17 @@ t.test('opens the metrics port only by the setting, and only on the addresses of
   t.notOk(isMetricsPortPending(undefined, {}, parseExtraFlags([])), 'an upgrade from an older version restarts nothing')
 })
 
+t.test('binds the metrics port once on each address', async t => {
+  const port = await findFreePort()
+  const { start } = await setUp(t, { [METRICS_PORT]: String(port) })
+  for (const [first, second, expected] of [
+    ['127.0.0.1', '0.0.0.0', '0.0.0.0'], ['0.0.0.0', '[::]', '0.0.0.0'], ['localhost', '127.0.0.1', '127.0.0.1']
+  ]) {
+    const flags = await start(`--listen-client-urls=http://${first}:2379,http://${second}:2378`)
+    t.equal(flags.get(METRICS_FLAG), `http://${expected}:${port}`, `${first} and ${second}`)
+  }
+})
+
 t.test('starts without a metrics port that it cannot have, also with the last flags that worked', async t => {
   const port = await findFreePort()
   const { memberDir, lastGood, events, store, start, fail } = await setUp(t, { [METRICS_PORT]: String(port) })
