@@ -32,6 +32,43 @@ export async function rollBackMembership (
   return isRemoved
 }
 
+/**
+ * The one point of commitment of a join. An abort before it rolls the member back, even a promoted one, and the caller
+ * is told that the join failed. After it, the member stays, and the caller is told so, whatever the signal does.
+ */
+export class Commitment {
+  #isCommitted: boolean
+  #rollback: Promise<boolean> | undefined
+
+  /** @param isCommitted true for a member whose join was completed by an earlier start */
+  constructor ({ isCommitted }: { readonly isCommitted: boolean }) {
+    this.#isCommitted = isCommitted
+  }
+
+  get isCommitted (): boolean {
+    return this.#isCommitted
+  }
+
+  /**
+   * Starts the rollback, unless the join is committed.
+   * @param rollBack returns true if it has removed the member
+   */
+  abort (rollBack: () => Promise<boolean>): void {
+    if (!this.#isCommitted) this.#rollback ??= rollBack()
+  }
+
+  /** Commits the join of a voter, unless a rollback removes it. One that fails leaves a voter that must be reported. */
+  async commit (): Promise<boolean> {
+    this.#isCommitted = this.#rollback === undefined || !await this.#rollback
+    return this.#isCommitted
+  }
+
+  /** Waits for any rollback, and reports whether it has removed the member. */
+  async wasRolledBack (): Promise<boolean> {
+    return await this.#rollback ?? false
+  }
+}
+
 /** Asks the join server to remove a pending member. Returns true if the member is no longer in the cluster. */
 export async function requestRemoval (credentials: JoinToken | undefined, memberId: string): Promise<boolean> {
   if (credentials === undefined) return false

@@ -41,14 +41,13 @@ export async function superviseMember (options: LibraryOptions): Promise<Supervi
   const signal = AbortSignal.any([options.signal, stopping.signal])
   let state: ActiveMember
   let onFirstReady = (): void => undefined
-  const ready = new Promise<void>(resolve => { onFirstReady = resolve })
+  const ready = new Promise<'ready'>(resolve => { onFirstReady = () => { resolve('ready') } })
   const ended = runUntilEnded({ ...options, signal }, platform, member => {
     state = member
     onFirstReady()
   })
-  await Promise.race([ready, ended])
-  if (signal.aborted) await ended
-  signal.throwIfAborted()
+  // A member that is ready is no longer rolled back, so the program must get it even if it has aborted since.
+  if (await Promise.race([ready, ended]) !== 'ready') signal.throwIfAborted()
 
   /** The attempt to leave that is under way, or has succeeded. */
   let leaving: Promise<void> | undefined

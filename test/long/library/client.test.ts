@@ -150,6 +150,7 @@ t.test('an abort at any stage leaves no member, and the same directory can join 
   await startEtcd(t, member)
   await until('a is a voter', async () => member.waitUntilVoter().then(() => true))
   controller.abort()
+  await t.resolves(member.waitUntilVoter(), 'and the program is told so')
   t.equal(await countMembers(), 2, 'a voter stays')
 })
 

@@ -90,6 +90,21 @@ await t.test('an abort before the promotion leaves neither a member nor an etcd'
   t.equal(await countMembers(), 1)
 })
 
+await t.test('an abort just after the promotion removes the member too', async t => {
+  const { describe, countMembers } = await setUp(t)
+  const options = await describe('a')
+  const stop = new AbortController()
+  const stateFile = join(options.dataDir, 'member.json')
+  function abortOncePromoted (): void {
+    if (existsSync(stateFile) && readFileSync(stateFile, 'utf8').includes('"joined"')) stop.abort()
+    else timer = setImmediate(abortOncePromoted)
+  }
+  let timer = setImmediate(abortOncePromoted)
+  t.teardown(() => { clearImmediate(timer) })
+  await t.rejects(run(t, { ...options, signal: stop.signal }), { name: 'AbortError' })
+  t.equal(await countMembers(), 1)
+})
+
 await t.test('in a standalone cluster, hands over leadership, leaves, and obeys a fence', async t => {
   const [node] = await RunNode.startCluster(t, ['m1']) as [RunNode]
   const token = async (): Promise<string> => mustRun(on(node, 'token', 'create'))

@@ -22,31 +22,31 @@ type ObservedEtcd = Pick<RunningEtcd, 'client'> & { readonly exited: Promise<unk
 /**
  * Waits until the member is a voter with a leader, records that and its configuration, and emits `voter`. Reports an
  * incoming snapshot every second, and an alarm or a missing leader once.
- * @param onPromoted called once, as soon as the member is a voter, even if it has no leader
- * @returns false if etcd exited first
+ * @param commit called once the member is a voter with a leader. If it returns true, `voter` follows in any case.
+ * @returns false if etcd exited first, or the member was rolled back
  * @throws JoinError if etcd is in the wrong cluster. The caller must then stop it.
  */
 export async function awaitPromotion (
   { memberDir, platform: { remedies }, onEvent }: JoinContext,
   prepared: PreparedMember,
   etcd: ObservedEtcd,
-  onPromoted: () => void
+  commit: () => Promise<boolean>
 ): Promise<boolean> {
   const { member, config, binary, unsavedChange } = prepared
   const startedAtMs = performance.now()
   let reportedAtMs = startedAtMs
-  let reportedPromotion = false
+  let isPromotionRecorded = false
   let reportedReason: string | undefined
   for await (const status of pollLocalStatus(etcd, prepared)) {
     const { memberCount, isVoter } = status
-    if (isVoter && !reportedPromotion) {
-      reportedPromotion = true
-      onPromoted()
+    if (isVoter && !isPromotionRecorded) {
+      isPromotionRecorded = true
       // These writes are best effort, because a full disk must not stop a voter.
       if (unsavedChange !== undefined) await updateMember(memberDir, unsavedChange).catch(() => undefined)
       await updateMembership(memberDir, member, promote).catch(() => undefined)
     }
     if (isVoter && await hasLeader(etcd.client, config)) {
+      if (!await commit()) return false
       await writeEnvFile(memberDir.lastGoodFile, binary.path, renderFlags(config)).catch(() => undefined)
       const clientUrl = config.advertiseClientUrls.join(',')
       const { node, clusterId, phase } = member

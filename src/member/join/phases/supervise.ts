@@ -6,12 +6,12 @@ import { handOverLeadership } from '../../etcd/handover.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
 import { leaveCluster } from '../../leave/leave.ts'
 import { moveEtcdDataAside } from '../../state/directory.ts'
-import { isActive, updateMembership, withoutMembership } from '../../state/member-file.ts'
+import { isActive, isEstablished, updateMembership, withoutMembership } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import { hasWal } from '../../storage/data-dir.ts'
 import { syncMember, syncPeriodically } from '../../sync/sync.ts'
 import type { JoinContext } from '../context.ts'
-import { rollBackMembership } from '../rollback.ts'
+import { Commitment, rollBackMembership } from '../rollback.ts'
 import type { PreparedMember, RunningEtcd } from '../runners/runner.ts'
 import { awaitPromotion } from './await-promotion.ts'
 
@@ -25,21 +25,21 @@ const PLANNED_STOP_GRACE_MS = 90_000
 
 /**
  * Awaits the member's promotion and then etcd's exit, syncing the member in the meantime. If the join is aborted,
- * stops etcd, after first rolling back a member that has not been promoted.
+ * stops etcd, after first rolling back a new member that has not been reported as a voter.
  * @throws JoinError if etcd was stopped because it is in the wrong cluster
+ * @throws the signal's reason if the join was aborted before that report
  */
 export async function superviseEtcd (
   context: JoinContext, prepared: PreparedMember, etcd: RunningEtcd
 ): Promise<EtcdExit> {
-  const { signal } = context
+  const { memberDir, signal } = context
   const { member } = prepared
-  let isVoter = member.phase === 'joined'
+  const commitment = new Commitment({ isCommitted: isEstablished(memberDir, member) })
   let hasServed = false
-  let rollback = Promise.resolve(false)
 
   const onAbort = (): void => {
-    if (!isVoter) rollback = rollBackRunningMember(context, member)
-    void rollback.then(async () => stopEtcd(context, member, etcd, { hasServed }))
+    commitment.abort(async () => rollBackRunningMember(context, member))
+    void commitment.wasRolledBack().then(async () => stopEtcd(context, member, etcd, { hasServed }))
   }
 
   const exited = new AbortController()
@@ -47,7 +47,7 @@ export async function superviseEtcd (
   signal.addEventListener('abort', onAbort, { once: true })
   if (signal.aborted) onAbort()
   try {
-    hasServed = await awaitPromotion(context, prepared, etcd, () => { isVoter = true })
+    hasServed = await awaitPromotion(context, prepared, etcd, async () => commitment.commit())
     if (hasServed && isActive(member)) context.onReady?.(member)
     // Only a voter can publish its flags and its peer URL. If this fails, the periodic sync repeats it.
     if (hasServed) await syncMember(context.platform).catch(() => undefined)
@@ -61,13 +61,14 @@ export async function superviseEtcd (
     exited.abort()
     etcd.client.close()
   }
-  await recordExit(context, member, await rollback)
+  await recordExit(context, member, await commitment.wasRolledBack())
+  if (!commitment.isCommitted) signal.throwIfAborted()
   return etcd.exited
 }
 
 /**
- * Rolls back a member that was last seen as a learner. If it has just been promoted, the server refuses the rollback,
- * and stopping etcd could break quorum. In that case the member leaves the cluster through its local etcd.
+ * Rolls back a new member. If it has just been promoted, the server refuses the rollback, and stopping etcd could break
+ * quorum. In that case the member leaves the cluster through its local etcd.
  */
 async function rollBackRunningMember (context: JoinContext, member: AdmittedMember): Promise<boolean> {
   return rollBackMembership(context, member, async () => {
