@@ -7,6 +7,7 @@ import http from 'node:http'
 import https from 'node:https'
 import type { Socket } from 'node:net'
 import { TLSSocket } from 'node:tls'
+import { hasErrorCode } from '../../lib/errors.ts'
 import { BOOLEAN, jsonParser, STRINGS, UINT64 } from '../../lib/json.ts'
 import { parseSocketUrl, urlHost } from '../../lib/net.ts'
 import { enforceResponseBudget } from '../../lib/response-budget.ts'
@@ -72,6 +73,8 @@ interface GetOptions extends RequestMode {
   readonly body?: Buffer
   /** Called after a new connection's TLS handshake. With TLS 1.3, the server may still reject this host. */
   readonly onHandshake?: (validity: Validity | undefined) => void
+  /** Called if the server closes a new connection after the TLS handshake, without an alert or a response. */
+  readonly onHangUp?: () => void
 }
 
 interface SendOptions extends GetOptions {
@@ -157,7 +160,7 @@ export function createEtcdHttpClient (
 function send (
   url: URL, agent: http.Agent, credentials: PeerCredentials, options: SendOptions
 ): Promise<EtcdHttpResult> {
-  const { method, timeoutMs, headers, body, isStrict, onHandshake, socketPath } = options
+  const { method, timeoutMs, headers, body, isStrict, onHandshake, onHangUp, socketPath } = options
   return new Promise(resolve => {
     const request = url.protocol === 'https:'
       ? https.request(url, { method, headers, agent, socketPath, servername: expectHost(urlHost(url)).servername })
@@ -173,16 +176,24 @@ function send (
       timer = setTimeout(() => settle(undefined), HANDSHAKE_ROUND_TRIPS * roundTripMs + timeoutMs)
     }
     if (isStrict !== true) request.on('socket', socket => { if (socket.connecting) socket.once('connect', onConnect) })
+    let isAwaitingFirstResponse = false
     request.on('socket', socket => {
-      const isNew = socket instanceof TLSSocket && !request.reusedSocket
-      if (isNew && onHandshake !== undefined) socket.once('secureConnect', () => { onHandshake(readValidity(socket)) })
+      if (!(socket instanceof TLSSocket) || request.reusedSocket) return
+      socket.once('secureConnect', () => {
+        isAwaitingFirstResponse = true
+        onHandshake?.(readValidity(socket))
+      })
     })
     function settle (result: EtcdHttpResult): void {
+      isAwaitingFirstResponse = false
       clearTimeout(timer)
       resolve(result)
       if (result === undefined) request.destroy()
     }
-    request.on('error', error => settle(isTlsAlert(error) ? 'unidentified' : undefined))
+    request.on('error', error => {
+      if (isAwaitingFirstResponse && hasErrorCode(error, 'ECONNRESET', 'EPIPE')) onHangUp?.()
+      settle(isTlsAlert(error) ? 'unidentified' : undefined)
+    })
     // Probes never reject, so a response that cannot be read counts as no response.
     request.on('response', response => { readResponse(response).catch(() => settle(undefined)) })
     async function readResponse (response: http.IncomingMessage): Promise<void> {

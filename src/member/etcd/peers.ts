@@ -2,9 +2,14 @@
 import type { PortTls } from '../../etcd/flags.ts'
 import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
+import { systemClock } from '../../lib/clock.ts'
+import type { Message } from '../../lib/message.ts'
 import { readTextFile } from '../../lib/text-file.ts'
 import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { JoinError } from '../errors.ts'
+
+/** An etcd that is stopping closes a connection too, but does not accept the next one. */
+const REJECTION_CONFIRM_MS = 500
 
 /** One list of peer URLs per member. */
 export type PeerUrlLists = ReadonlyArray<readonly string[]>
@@ -50,4 +55,31 @@ async function findTlsError (client: EtcdHttpClient, peerTls: PortTls, url: stri
   if (response?.isVerified !== false || response.tlsError === undefined) return undefined
   return new JoinError('PeerUntrusted', `cannot verify ${url} against ${peerTls.ca ?? 'the system CAs'}: ` +
     `its certificate ${response.tlsError}`)
+}
+
+/**
+ * Explains that a member rejects this host at all of its peer URLs, if it does. etcd compares a certificate with the
+ * connection's source address and with its revocation list only after the handshake, and then closes the connection.
+ */
+export async function findRejection (client: EtcdHttpClient, urls: readonly string[]): Promise<Message | undefined> {
+  async function rejectsEverywhere (): Promise<boolean> {
+    const results = await Promise.all(urls.map(async url => hangsUp(client, url)))
+    return results.length > 0 && !results.includes(false)
+  }
+  if (!await rejectsEverywhere()) return undefined
+  await systemClock.sleep(REJECTION_CONFIRM_MS)
+  if (!await rejectsEverywhere()) return undefined
+  return {
+    summary: `the member at ${urls.join(' or ')} rejects this host: it accepts the connection, and then closes it`,
+    evidence: ['etcd does that if a certificate is revoked, or lacks the source address, as behind source NAT'],
+    hint: 'Exempt this host\'s connections to the members from masquerading, so that they come from its peer URL\'s ' +
+      'address'
+  }
+}
+
+async function hangsUp (client: EtcdHttpClient, url: string): Promise<boolean> {
+  if (!url.startsWith('https:')) return false
+  let hasHungUp = false
+  await client.get(url, '/version', PROBE_TIMEOUT_MS, { onHangUp: () => { hasHungUp = true } })
+  return hasHungUp
 }

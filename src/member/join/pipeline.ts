@@ -6,7 +6,7 @@ import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import * as durable from '../../lib/durable.ts'
 import { RefusedError } from '../../lib/errors.ts'
 import { ensureCertificates } from '../certificates/renewal.ts'
-import { parseExtraFlags } from '../etcd/config.ts'
+import { buildMemberConfig, parseExtraFlags } from '../etcd/config.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
 import { discardStaleFence } from '../fencing/files.ts'
 import { corruptDataHint, FOREIGN_ETCD_HINT } from '../remedies.ts'
@@ -23,6 +23,7 @@ import { inspectMemberDir } from './phases/inspect.ts'
 import type { LocalState } from './phases/inspect.ts'
 import { awaitPreflight } from './phases/preflight.ts'
 import { requestMembership } from './phases/request-membership.ts'
+import { checkAcceptedByPeers } from './preflight/readiness.ts'
 import type * as restartPhases from './restart.ts'
 import { DEFAULT_TIMEOUT_MS, RetryBudget } from './retry.ts'
 import { discardIntent, rollBackIfNeverStarted } from './rollback.ts'
@@ -100,6 +101,10 @@ async function runPhases<T> (context: JoinContext, starter: Starter<T>, budget: 
     ? await requestMembership(context, await awaitPreflight(context, local, budget.deadlineMs), budget.deadlineMs)
     : await restartMember(context, local, await starter.loadRestartPhases())
   const tls = await ensureCertificates(context, membership.member)
+  if (membership.initialCluster !== undefined) {
+    // Until its start is recorded, a failure rolls the member back, so that it does not block the queue.
+    await checkAcceptedByPeers(buildMemberConfig(context, membership.member, tls), membership.initialCluster)
+  }
   const prepared = await configureMember(context, membership, tls, local.binary)
   await discardStaleFence(memberDir, prepared.member)
   await recordRunByProgram(memberDir, context.platform.isProgram === true)

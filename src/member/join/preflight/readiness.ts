@@ -16,7 +16,7 @@ import { JoinError } from '../../errors.ts'
 import type { TransientCode } from '../../errors.ts'
 import { toPeerClientTls } from '../../etcd/config.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
-import { checkPeerTls, withPeerClient } from '../../etcd/peers.ts'
+import { checkPeerTls, findRejection, withPeerClient } from '../../etcd/peers.ts'
 import { AUTO_TLS_HINT } from '../../../status/issuer.ts'
 import { findSpaceProblem } from '../../storage/disk.ts'
 import { REACHABILITY_TIMEOUT_MS } from './reachability.ts'
@@ -62,6 +62,24 @@ export async function findPreflightBlocker (
     return Promise.all(peerUrls.map(async urls => findPeerBlocker(client, config, urls)))
   })
   return peerBlockers.find(blocker => blocker !== undefined)
+}
+
+/**
+ * Checks that no member rejects a new one. The preflight cannot, if the certificate is issued only on admission.
+ * @throws JoinError with the code `CertificateRejected`
+ */
+export async function checkAcceptedByPeers (config: MemberConfig, initialCluster: readonly string[]): Promise<void> {
+  const urlsByName = new Map<string, string[]>()
+  for (const entry of initialCluster) {
+    const name = entry.slice(0, entry.indexOf('='))
+    const url = entry.slice(name.length + 1)
+    if (url !== config.peerUrl) urlsByName.set(name, [...urlsByName.get(name) ?? [], url])
+  }
+  const rejections = await withPeerClient(toPeerClientTls(config), async client => {
+    return Promise.all([...urlsByName.values()].map(async urls => findRejection(client, urls)))
+  })
+  const rejection = rejections.find(result => result !== undefined)
+  if (rejection !== undefined) throw new JoinError('CertificateRejected', rejection)
 }
 
 async function findLatencyBlocker (cluster: DryRunBody): Promise<PreflightBlocker | undefined> {
@@ -132,6 +150,8 @@ async function findPeerBlocker (
 ): Promise<PreflightBlocker | undefined> {
   const results = await Promise.all(urls.map(async url => isReachable(client, config, url)))
   if (results.includes(true)) return undefined
+  const rejection = needsCertificate(config) ? undefined : await findRejection(client, urls)
+  if (rejection !== undefined) return { reason: 'PeerUnreachable', detail: formatLine(rejection) }
   const hosts = listHosts(urls)
   const addresses = await Promise.all(hosts.map(resolveHost))
   if (hosts.length > 0 && addresses.flat().length === 0) {

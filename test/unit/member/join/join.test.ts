@@ -1,7 +1,10 @@
 /** Runs the join phases against a stub server. These tests never start an etcd member. */
+import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
+import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
+import { createServer } from 'node:tls'
 import t from 'tap'
 import type { Test } from 'tap'
 import { quoteShellArg } from '../../../../src/lib/sanitize.ts'
@@ -12,7 +15,7 @@ import type { JoinOptions } from '../../../../src/member/join/context.ts'
 import { joinCluster } from '../../../../src/member/join/join.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { isMemberDirReserved, readMemberFile } from '../../../../src/member/state/member-file.ts'
-import { createCa } from '../../../../src/pki/certificates.ts'
+import { createCa, issueCertificate } from '../../../../src/pki/certificates.ts'
 import { locateMemberCas } from '../../../../src/trust/layout.ts'
 import { caKeyFile } from '../../../../src/trust/member-paths.ts'
 import { storeCas } from '../../../../src/trust/member-store.ts'
@@ -122,6 +125,20 @@ t.test('does not repeat an aborted request that added no member', async t => {
   const { options, requests } = await setUp(t, [ADMIT, 'abort', ADMIT])
   await t.rejects(joinCluster(options), { code: 'Interrupted' })
   t.same(requests, ['dry-run', 'join', 'dry-run'])
+})
+
+t.test('rolls back a member whose peer closes the connection after the handshake', async t => {
+  const ca = await createCa('ca')
+  const tls = await issueCertificate(ca, { commonName: 'm1', names: ['127.0.0.1'], usages: ['server'] })
+  const peer = createServer(tls, socket => { socket.destroy() }).listen(0, '127.0.0.1')
+  t.teardown(() => { peer.close() })
+  await once(peer, 'listening')
+  const url = `https://127.0.0.1:${(peer.address() as AddressInfo).port}`
+  const grant = { ...GRANT, initialCluster: [`m1=${url}`, `m2=${peerUrl}`] }
+  const { options, etcdEnvFile, events } = await setUp(t, [ADMIT, [200, grant], [204, '']])
+  await t.rejects(joinCluster(options), { code: 'CertificateRejected', message: /source NAT/ })
+  t.same(events.at(-1), { kind: 'rolled-back', memberId: 'ab' })
+  t.equal(existsSync(etcdEnvFile), false)
 })
 
 t.test('rolls back the membership if the CA cannot be stored', async t => {
