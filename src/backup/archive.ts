@@ -175,12 +175,19 @@ interface Entry {
   readonly chunks: AsyncIterable<Buffer>
 }
 
+/** Creates a parser of tar. A directory has no content, but tar-stream 3.3 would wait for as much as its size says. */
+export function createExtract (): tar.Extract {
+  return tar.extract().on('entry', header => {
+    if (header.type === 'directory') header.size = 0
+  })
+}
+
 /** Yields the entries of a .tar.gz, and completes only after gzip has checked its CRC. */
 export async function * readEntries (source: Readable, signal: AbortSignal | undefined): AsyncGenerator<Entry> {
   // A pipeline destroys all of its streams with the same error, so record whether it began in the source.
   let sourceError: Error | undefined
   const gunzip = createGunzip({ chunkSize: CHUNK_BYTES })
-  const extract = tar.extract()
+  const extract = createExtract()
   source.once('error', error => { if (!gunzip.destroyed && !extract.destroying) sourceError = error })
   const rethrow = (cause: unknown): never => {
     signal?.throwIfAborted()

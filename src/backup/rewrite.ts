@@ -10,7 +10,7 @@ import * as tar from 'tar-stream'
 import * as durable from '../lib/durable.ts'
 import { ignoreCodes, LockkeeperError } from '../lib/errors.ts'
 import type { MemberDir } from '../member/state/directory.ts'
-import { MAX_TEXT_BYTES, readEntries } from './archive.ts'
+import { createExtract, MAX_TEXT_BYTES, readEntries } from './archive.ts'
 import { CHUNK_BYTES, readFromStart } from './chunks.ts'
 import { createGuardedStream } from './disk-guard.ts'
 import { gzip } from './gzip.ts'
@@ -69,7 +69,7 @@ async function digestEntries (source: Readable): Promise<ArchiveEntry[]> {
 
 /** @param selection says for each entry, in order, whether to copy it */
 async function copyArchive (path: string, destination: Writable, selection: readonly boolean[]): Promise<void> {
-  const extract = tar.extract()
+  const extract = createExtract()
   const pack = tar.pack()
   const copyEntries = async (): Promise<void> => {
     let index = 0

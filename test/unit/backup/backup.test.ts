@@ -102,6 +102,17 @@ t.test('a truncated or corrupted archive is rejected', async t => {
   }
 })
 
+t.test('the size of a directory entry is ignored', async t => {
+  const pack = tar.pack()
+  pack.entry({ name: 'pki', type: 'directory', size: 4_096 })
+  pack.finalize()
+  const directory = (await buffer(pack as AsyncIterable<Buffer>)).subarray(0, 512)
+  t.equal(parseInt(directory.toString('latin1', 124, 135), 8), 4_096, 'the entry has a size')
+  const archive = gzipSync(Buffer.concat([directory, gunzipSync(await write())]))
+  t.strictSame(await read(archive), BACKUP)
+  await t.rejects(read(archive.subarray(0, archive.length / 2)), INVALID)
+})
+
 t.test('an intact .tar.gz with invalid content is rejected', async t => {
   const snapshot = ['snapshot.db', SNAPSHOT] as const
   const archives = {
