@@ -3,6 +3,7 @@
 import type { Command } from 'commander'
 import { defaultDataDir } from '../config/options.ts'
 import type { ClusterFlags } from '../config/options.ts'
+import { EXIT } from '../lib/errors.ts'
 import { redactStream } from '../lib/redact.ts'
 import { ignoreHangupWithoutTerminal } from '../lib/signals.ts'
 import { ActionCommand } from './command.ts'
@@ -58,6 +59,8 @@ async function prepare (command: Command): Promise<void> {
   }
 }
 
+// Only a command that reaches its end exits with another status.
+process.exitCode = EXIT.failed
 // Operators cannot act on deprecation warnings from our dependencies.
 process.noDeprecation = true
 // Our own connections override this, but not those that a library opens for itself, such as to an OIDC provider.

@@ -1,7 +1,8 @@
+import { once } from 'node:events'
 import { fstatSync } from 'node:fs'
 import { CommanderError } from 'commander'
 import type { Command } from 'commander'
-import { ERROR_PREFIX, EXIT } from '../lib/errors.ts'
+import { ERROR_PREFIX, EXIT, LockkeeperError } from '../lib/errors.ts'
 import { formatBlock, formatLine } from '../lib/message.ts'
 import { sanitizeLines } from '../lib/sanitize.ts'
 import { describeError } from './errors.ts'
@@ -16,7 +17,8 @@ export async function runProgram (
   // Keep running if the reader closes the pipe, as `| head` does.
   for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined)
   for (const command of flattenCommands(program)) command.exitOverride()
-  const exitCode = await program.parseAsync().then(() => EXIT.success, (error: unknown) => {
+  const outcome = Promise.race([program.parseAsync(), rejectWhenIdle()])
+  const exitCode = await outcome.then(() => EXIT.success, (error: unknown) => {
     // commander has already printed the message. It also throws for --help and --version, with exit code 0.
     if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.success : EXIT.usage
     const { message, exitCode } = describeError(error)
@@ -27,6 +29,12 @@ export async function runProgram (
   })
   // Without exit(), a connection to a hung etcd would keep the process alive until grpc-js times out (20 s in 1.14).
   process.stdout.write('', () => process.exit(exitCode))
+}
+
+/** Node exits with status 0 once nothing is left to wait for, even if a promise is still pending. */
+async function rejectWhenIdle (): Promise<never> {
+  await once(process, 'beforeExit')
+  throw new LockkeeperError('internal error (this is a bug in Lockkeeper): the command stopped before its end')
 }
 
 /** The journal makes an entry of each line. A service's descendants inherit the variable; see systemd.exec(5). */
