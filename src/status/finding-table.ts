@@ -71,7 +71,10 @@ export const FINDINGS = {
     exception: 'if NO_PROXY exempts some hosts',
     meaning: 'A local etcd runs with an HTTP proxy.'
   },
-  BackupFailed: { severity: 'warning', meaning: 'The scheduled backup failed or was skipped.' },
+  BackupFailed: {
+    severity: 'warning',
+    meaning: 'The scheduled backup failed or was skipped, or a manual one found damage.'
+  },
   BackupOverdue: { severity: 'warning', meaning: 'The scheduled backup is late.' },
   CheckIncomplete: {
     severity: 'warning',
@@ -396,7 +399,11 @@ export const FINDINGS = {
   },
   EtcdutlMissing: {
     severity: 'warning',
-    meaning: 'This host has no `etcdutl` 3.5.10 or newer, which a restore needs.'
+    meaning: 'This host has no `etcdutl` 3.5.10 or newer, which a restore and the check of a backup need.'
+  },
+  UnitFailed: {
+    severity: 'warning',
+    meaning: 'One of Lockkeeper\'s systemd units, such as `lockkeeper-backup.service`, has failed or keeps restarting.'
   },
   VolumeNotWritable: {
     severity: 'error',

@@ -17,6 +17,7 @@ import { formatHint, formatLine } from '../../lib/message.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
 import { asMemberOwner } from '../../member/state/member-file.ts'
 import { inspectServices } from '../../platforms/systemd/platform.ts'
+import { diagnoseUnits, readOwnUnits } from '../../platforms/systemd/unit-findings.ts'
 import { createFinding } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
 import { readView, withCluster } from '../cluster.ts'
@@ -44,7 +45,7 @@ interface DoctorFlags extends ClusterFlags, JsonFlag {
 export function doctorCommand (): Command {
   const command = new ActionCommand('doctor', { dropPrivileges: 'in-action', redactsStdout: true, checksVolume: true })
     .summary('diagnose problems and suggest fixes')
-    .description('Checks this host\'s disk, address and connections, why its etcd last failed, ' +
+    .description('Checks this host\'s disk, address and connections, why its etcd last failed, its units, ' +
       'the local server, its certificates, the etcd version and flags, and every member. ' +
       'Tries the URLs that joiners and clients use. ' +
       'Measures the members\' disks and round trips, compares their data if it is small, ' +
@@ -54,10 +55,14 @@ export function doctorCommand (): Command {
     .option('--compare-data', 'compare the voters\' data at any size, which stalls each member\'s clients in turn')
     .addOption(jsonOption())
   return withOptions(command, clusterOptions()).action(async (flags: DoctorFlags) => {
-    // This must come first, because `diagnose` may drop the privileges that reading the token takes.
+    // These must come first, because `diagnose` may drop the privileges that reading the token and the units takes.
     const tokenWarning = flags.etcdEndpoints === undefined ? await checkK0sToken() : undefined
+    const timeout = systemClock.sleep(JOURNAL_TIMEOUT_MS).then(() => undefined)
+    const units = await Promise.race([readOwnUnits().catch(() => undefined), timeout])
     const checks = await diagnose(flags)
-    const report = tokenWarning === undefined ? checks : { ...checks, findings: [...checks.findings, tokenWarning] }
+    const findings = [...checks.findings, ...diagnoseUnits(units, checks.findings)]
+    if (tokenWarning !== undefined) findings.push(tokenWarning)
+    const report = { ...checks, findings }
     const errorCount = report.findings.filter(({ severity }) => severity === 'error').length
     printResult({ ok: errorCount === 0, ...report }, flags, formatDoctorReport)
     if (errorCount > 0) throw new LockkeeperError(`found ${errorCount} ${errorCount === 1 ? 'error' : 'errors'}`)

@@ -31,6 +31,7 @@ await t.test('the timer uploads an encrypted backup, which is restored through a
   t.not((await first.run('systemctl start lockkeeper-backup')).code, 0)
   t.equal(await list(), name, 'a failed backup does not get a final name')
   await first.mustRun('systemctl start etcd')
+  t.match((await first.run('lockkeeper doctor')).output, /\[UnitFailed\] lockkeeper-backup\.service/)
 
   const download = `rclone cat backups:etcd/${name.trim()}`
   const restore = './lockkeeper restore --no-fence --yes -'
