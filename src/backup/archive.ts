@@ -20,6 +20,7 @@ import { TOKEN_ID } from '../tokens/record.ts'
 import { CA_ENTRY_NAMES, fromBackupEntries, toBackupEntries } from '../trust/backup.ts'
 import type { Trust } from '../trust/trust.ts'
 import { CHUNK_BYTES } from './chunks.ts'
+import type { ChunkWriter } from './disk-guard.ts'
 import { gzip } from './gzip.ts'
 
 const BACKUP_MANIFEST = {
@@ -68,6 +69,8 @@ export interface Backup {
 export interface ReadOptions {
   /** Receives `snapshot.db`, and is then ended. Its content is unverified until {@link readArchive} resolves. */
   readonly snapshot?: Writable | undefined
+  /** Receives the same bytes as `snapshot`. */
+  readonly copy?: ChunkWriter | undefined
   readonly signal?: AbortSignal | undefined
   /** Called with the number of snapshot bytes that have been read so far. */
   readonly onProgress?: ((bytes: number, totalBytes: number) => void) | undefined
@@ -229,7 +232,7 @@ export async function readSnapshot (
 
 /** Passes a snapshot through, and checks the SHA-256 digest that etcd appends to it. */
 async function * verifySnapshot (
-  chunks: AsyncIterable<Buffer>, size: number, { onProgress }: ReadOptions
+  chunks: AsyncIterable<Buffer>, size: number, { copy, onProgress }: ReadOptions
 ): AsyncGenerator<Buffer> {
   const hash = createHash('sha256')
   const trailer: Buffer[] = []
@@ -239,6 +242,7 @@ async function * verifySnapshot (
     hash.update(chunk.subarray(0, dataBytes))
     if (dataBytes < chunk.length) trailer.push(chunk.subarray(dataBytes))
     offset += chunk.length
+    await copy?.(chunk)
     yield chunk
     onProgress?.(offset, size)
   }

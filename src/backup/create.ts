@@ -1,4 +1,4 @@
-/** Creates a verified backup of a running member. */
+/** Creates a backup of a running member. check.ts checks the database in it. */
 import type { FileHandle } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import type { Writable } from 'node:stream'
@@ -28,6 +28,7 @@ import { readArchive, writeArchive } from './archive.ts'
 import type { BackupManifest } from './archive.ts'
 import { readFromStart } from './chunks.ts'
 import { createGuardedStream } from './disk-guard.ts'
+import type { ChunkWriter } from './disk-guard.ts'
 import { withSnapshot } from './snapshot.ts'
 
 /** A backup is needed most when the cluster is slow. */
@@ -61,6 +62,8 @@ export interface BackupOptions {
   readonly compare: boolean
   /** Called before anything is written. May throw to cancel the backup. */
   readonly beforeSnapshot?: (state: SourceState) => Promise<void>
+  /** Receives the snapshot, for `withDatabaseCheck`. */
+  readonly copy?: ChunkWriter | undefined
   /** Counts bytes of the uncompressed snapshot. */
   readonly onProgress?: (phase: 'saving' | 'verifying', bytes: number, totalBytes: number) => void
 }
@@ -127,14 +130,16 @@ export function requireReplaceable (state: Pick<SourceState, 'hasCorruptAlarm' |
 }
 
 async function streamArchive (
-  destination: Writable, endpoint: Endpoint, { manifest, cas }: SourceState, { signal, onProgress }: BackupOptions
+  destination: Writable, endpoint: Endpoint, { manifest, cas }: SourceState, options: BackupOptions
 ): Promise<void> {
+  const { signal, copy, onProgress } = options
   await withSnapshot(endpoint, signal, async ({ sizeBytes, chunks }) => {
     async function * withProgress (): AsyncGenerator<Buffer> {
       let bytes = 0
       for await (const chunk of chunks) {
         bytes += chunk.length
         onProgress?.('saving', bytes, sizeBytes)
+        await copy?.(chunk)
         yield chunk
       }
     }
@@ -144,18 +149,20 @@ async function streamArchive (
 }
 
 /**
- * Writes a backup to an empty file, and verifies it by reading it back.
+ * Writes a backup to an empty file, and compares its checksums by reading it back.
  * @throws LockkeeperError if the member's disk is almost full, or the verification fails
  * @throws the errors of {@link streamBackup}
  */
 export async function writeBackup (
   file: FileHandle, source: BackupSource, options: BackupOptions
 ): Promise<SourceState> {
+  // The copy is made from what is read back, so that it cannot take the space that the archive needs.
+  const { copy, ...saving } = options
   const { signal, onProgress } = options
   const refusal = 'the archive would fill etcd\'s disk. Free up space, or use another disk'
-  const state = await streamBackup(createGuardedStream(file, source.memberDir, refusal), source, options)
+  const state = await streamBackup(createGuardedStream(file, source.memberDir, refusal), source, saving)
   const written = readFromStart(file.fd)
-  await readArchive(written, { signal, onProgress: (...counts) => onProgress?.('verifying', ...counts) })
+  await readArchive(written, { signal, copy, onProgress: (...counts) => onProgress?.('verifying', ...counts) })
     .catch((cause: unknown) => {
       if (!hasErrorCode(cause, 'BackupInvalid')) throw cause
       throw new LockkeeperError('the archive failed verification after it was written',

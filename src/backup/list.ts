@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { isTempFile } from '../lib/durable.ts'
 import { errorMessage, hasErrorCode } from '../lib/errors.ts'
 import { readHead } from './archive.ts'
+import { ERROR_FILE } from './schedule.ts'
 import { summarizeBackup, UNKNOWN_CONTENT } from './summary.ts'
 import type { BackupSummary } from './summary.ts'
 
@@ -20,13 +21,18 @@ export interface ListedBackup extends BackupSummary {
 /**
  * Describes the files that `lockkeeper backup` has written, whatever their names. Any other file appears, with its
  * error, only if it is named like an archive.
+ * @param onOmitted receives the name of each other entry, except for the schedule's own files
  * @throws Error if the directory cannot be read
  */
-export async function readBackupDirectory (directory: string): Promise<ListedBackup[]> {
+export async function readBackupDirectory (
+  directory: string, onOmitted: (name: string) => void
+): Promise<ListedBackup[]> {
   const backups: ListedBackup[] = []
-  for (const name of await readdir(directory)) {
+  for (const entry of await readdir(directory, { withFileTypes: true })) {
+    const { name } = entry
     const backup = isTempFile(name) ? undefined : await describeFile(join(directory, name))
     if (backup !== undefined) backups.push(backup)
+    else if (name !== ERROR_FILE && !entry.isSocket()) onOmitted(name)
   }
   return backups
 }

@@ -13,18 +13,20 @@ import { poll } from '../lib/poll.ts'
 import { formatSize } from '../lib/size.ts'
 import { readStateFile } from '../lib/state-file.ts'
 import { loadMemberOptions } from '../member/etcd/access.ts'
+import { findHostEtcdutl } from '../member/etcd/etcdutl.ts'
 import { readClusterCache, readSavedSettings } from '../member/state/cluster-cache.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import { isActive, readMemberFile } from '../member/state/member-file.ts'
 import type { ActiveMember } from '../member/state/member-file.ts'
 import { readFreeSpace, WAL_RESERVE_BYTES } from '../member/storage/disk.ts'
+import { blameMember, withDatabaseCheck } from './check.ts'
 import type { SourceState } from './create.ts'
 import type { BackupStatus, LocalBackup } from './status.ts'
 
 /** The name of the directory within the member directory. */
 export const BACKUP_DIR = 'backups'
 /** Holds the reason why the last attempt failed or was skipped, for `doctor`. */
-const ERROR_FILE = 'last-error'
+export const ERROR_FILE = 'last-error'
 /** The time in ISO 8601's basic format, then the cluster ID. */
 const FILE_NAME = /^(\d{4})(\d\d)(\d\dT\d\d)(\d\d)(\d\dZ)-([0-9a-f]+)\.tar\.gz$/
 /** A new cluster has nothing to save, and a new member is busy catching up. */
@@ -116,36 +118,52 @@ function readFloor (): number {
 }
 
 /**
- * Takes a backup if one is due or the membership has changed, and deletes the oldest ones. Does nothing while another
- * process is doing so.
+ * Takes a backup if one is due, the last one failed or the membership has changed, and deletes the oldest ones. Does
+ * nothing while another process is doing so.
  * @param onStart called if a backup is due
+ * @param installedEtcd the etcd that this host's services run, beside which etcdutl may be
  * @returns the path of the new backup, if there is one
  * @throws Error if the backup failed or was skipped, with the reason and the fix
  */
 export async function backUpIfDue (
-  memberDir: MemberDir, signal: AbortSignal, onStart?: () => void
+  memberDir: MemberDir, signal: AbortSignal, onStart?: () => void, installedEtcd?: string
 ): Promise<string | undefined> {
-  return backUpIf(memberDir, signal, onStart, async () => isBackupDue(memberDir))
+  return backUpIf(memberDir, async () => isBackupDue(memberDir), signal, async member => {
+    onStart?.()
+    return takeBackup(memberDir, member, await findHostEtcdutl(installedEtcd), signal)
+  })
+}
+
+/** Makes `doctor` report why a backup failed, until a scheduled one succeeds. Best effort. */
+export async function recordFailure (memberDir: MemberDir, reason: string): Promise<void> {
+  const directory = memberDir.join(BACKUP_DIR)
+  await durable.mkdir(directory, 0o700)
+    .then(async () => durable.writeFile(join(directory, ERROR_FILE), reason, 0o600))
+    .catch(() => undefined)
 }
 
 async function isBackupDue (memberDir: MemberDir): Promise<boolean> {
   const status = await readBackupStatus(memberDir)
   if (status === undefined) return false
-  const { dueAt, newest } = status
-  if (Date.parse(dueAt) <= Date.now()) return true
+  const { dueAt, newest, lastError } = status
+  if (lastError !== undefined || Date.parse(dueAt) <= Date.now()) return true
   if (newest === undefined || Date.now() - Date.parse(newest.createdAt) < MIN_BACKUP_GAP_MS) return false
   const member = await readMemberFile(memberDir)
   const { isMemberListOutdated } = await import('./member-list.ts')
   return isActive(member) && await isMemberListOutdated(newest.path, member)
 }
 
-/** Like {@link backUpIfDue}, but regardless of the schedule. */
+/**
+ * Like {@link backUpIfDue}, but regardless of the schedule, for a restore. That has just checked the database, and may
+ * be unable to start etcdutl safely; see `withIdentity`. Its new cluster has no backup to displace.
+ */
 export async function backUpNow (memberDir: MemberDir, signal: AbortSignal): Promise<string | undefined> {
-  return backUpIf(memberDir, signal, undefined, async () => true)
+  return backUpIf(memberDir, async () => true, signal, async member => takeBackup(memberDir, member, undefined, signal))
 }
 
 async function backUpIf (
-  memberDir: MemberDir, signal: AbortSignal, onStart: (() => void) | undefined, isDue: () => Promise<boolean>
+  memberDir: MemberDir, isDue: () => Promise<boolean>, signal: AbortSignal,
+  take: (member: ActiveMember) => Promise<string>
 ): Promise<string | undefined> {
   const directory = memberDir.join(BACKUP_DIR)
   let release: (() => void) | undefined
@@ -158,24 +176,22 @@ async function backUpIf (
     await durable.removeLeftovers(directory, isScheduledBackup)
     // Read this under the lock, so that no backup follows the erasure of a former member's keys.
     const member = await readMemberFile(memberDir)
-    let path: string | undefined
-    if (isActive(member) && await isDue()) {
-      onStart?.()
-      path = await takeBackup(memberDir, member, signal)
-    }
+    const path = isActive(member) && await isDue() ? await take(member) : undefined
     await durable.remove(join(directory, ERROR_FILE))
     return path
   } catch (cause) {
-    const reason = errorMessage(cause)
-    // Best effort: without the file, `doctor` still reports that the backup is overdue.
-    if (!signal.aborted) await durable.writeFile(join(directory, ERROR_FILE), reason, 0o600).catch(() => undefined)
+    const reason = errorMessage(blameMember(cause))
+    // Without the record, `doctor` still reports that the backup is overdue.
+    if (!signal.aborted) await recordFailure(memberDir, reason)
     throw new Error(`cannot take the scheduled backup: ${reason}`, { cause })
   } finally {
     release?.()
   }
 }
 
-async function takeBackup (memberDir: MemberDir, member: ActiveMember, signal: AbortSignal): Promise<string> {
+async function takeBackup (
+  memberDir: MemberDir, member: ActiveMember, etcdutl: string | undefined, signal: AbortSignal
+): Promise<string> {
   const { writeBackup } = await import('./create.ts')
   const directory = memberDir.join(BACKUP_DIR)
   const time = new Date().toISOString().replace(/[-:]|\.\d+/g, '')
@@ -195,7 +211,11 @@ async function takeBackup (memberDir: MemberDir, member: ActiveMember, signal: A
   const source = { ...await loadMemberOptions(member), memberDir, savedSettings }
   // Every node runs this, and each comparison would stall every voter.
   const options = { signal, beforeSnapshot, compare: false }
-  await prune(await durable.streamFile(path, async file => writeBackup(file, source, options)))
+  // `doctor` reports a missing etcdutl, which is the only warning here.
+  const check = { etcdutl, signal, scratchDir: directory, displaces: true }
+  const [state] = await durable.streamFile(path, async file =>
+    withDatabaseCheck(check, async copy => writeBackup(file, source, { ...options, copy })))
+  await prune(state)
   return path
 }
 

@@ -29,7 +29,7 @@ export function formatBackupStatus ({ newest }: BackupStatus, nowMs: number): st
   return `Newest local backup: ${formatAge(newest.createdAt, nowMs)} old (${newest.path})`
 }
 
-/** Reports a scheduled backup that failed, was skipped or is overdue. */
+/** Reports a backup that failed, was skipped or is overdue. */
 export function diagnoseBackups (
   status: BackupStatus | undefined, { memberDir, remedies }: Platform, nowMs: number
 ): Finding[] {
@@ -37,7 +37,7 @@ export function diagnoseBackups (
   const { dueAt, lastError } = status
   const retry = `run \`lockkeeper member sync --backup --data-dir ${quoteShellArg(memberDir.path)}\``
   if (lastError !== undefined) {
-    const message = `The last scheduled backup was not taken: ${lastError}.`
+    const message = `The last backup was not taken: ${lastError}.`
     return [createFinding('BackupFailed', message, `To retry now, ${retry}.`)]
   }
   if (nowMs - Date.parse(dueAt) <= OVERDUE_GRACE_MS) return []

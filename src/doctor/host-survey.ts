@@ -92,7 +92,8 @@ export async function checkEtcdutl ({ node }: DoctorContext, platform: Platform 
     if (await findEtcdutl(etcd) !== undefined) return []
     return [createFinding(
       'EtcdutlMissing',
-      `A restore needs etcdutl 3.5.10 or newer, but none was found next to ${etcd} or on PATH.`,
+      `A restore needs etcdutl 3.5.10 or newer, but none was found next to ${etcd} or on PATH. Without it, only ` +
+      'the checksums of backups are compared.',
       `Install it from https://github.com/etcd-io/etcd/releases into ${dirname(etcd)}, executable by all users.`
     )]
   } catch {

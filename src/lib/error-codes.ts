@@ -128,7 +128,7 @@ export const ERROR_CODES = {
   UnexpectedResponse: 'The server\'s response is unusable',
   UnitConflict: 'An existing systemd unit conflicts with ours',
   UpgradeUnsafe: 'etcd\'s guide forbids this upgrade for now, or a member\'s version is unknown',
-  VerificationFailed: 'The written backup failed verification',
+  VerificationFailed: 'The written backup failed verification, or could not be checked',
   VersionMismatch: 'This etcd version does not suit the cluster or data',
   VolumeNotWritable: 'The pod\'s volume has no member, and the pod cannot write to it',
   VolumeOfAnotherPod: 'The volume has another pod\'s member',

@@ -1,14 +1,11 @@
 /** Opens the file that a restore starts from, and determines its format from its content. */
-import { randomUUID } from 'node:crypto'
 import { createReadStream } from 'node:fs'
-// eslint-disable-next-line no-restricted-imports -- the spool is deleted as soon as it is open
-import { open, rm, stat } from 'node:fs/promises'
+import { open, stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
-import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { constants, gunzipSync } from 'node:zlib'
-import { createGuardedStream } from '../backup/disk-guard.ts'
+import { createGuardedStream, openScratchFile } from '../backup/disk-guard.ts'
 import * as durable from '../lib/durable.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
 import type { MemberDir } from '../member/state/directory.ts'
@@ -87,10 +84,7 @@ export function requirePipedStdin (): Readable {
 
 async function spool (source: Readable, input: BackupInput, signal: AbortSignal): Promise<FileHandle> {
   const directory = process.env['TMPDIR'] ?? input.spoolDir
-  const path = join(directory, `lockkeeper-${randomUUID()}`)
-  // eslint-disable-next-line no-restricted-syntax -- see the import of `rm`
-  const file = await open(path, 'wx+', 0o600)
-  await rm(path)
+  const file = await openScratchFile(directory)
   const refusal = `cannot restore: a temporary copy of the backup in ${directory} would fill etcd's disk. ` +
     'Free up disk space'
   try {

@@ -1,6 +1,8 @@
 /** The subcommands of `lockkeeper backup` that read existing backups. Neither needs etcd. */
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
+import { CHECKSUMS_ONLY, chooseScratchDir } from '../../backup/check.ts'
+import type { CheckOptions } from '../../backup/check.ts'
 import { readBackupDirectory, sortNewestFirst } from '../../backup/list.ts'
 import type { ListedBackup } from '../../backup/list.ts'
 import { BACKUP_DIR } from '../../backup/schedule.ts'
@@ -10,9 +12,12 @@ import { formatExpiry } from '../../lib/duration.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../../lib/errors.ts'
 import { reportPercent } from '../../lib/progress.ts'
 import { formatSize } from '../../lib/size.ts'
+import { findHostEtcdutl } from '../../member/etcd/etcdutl.ts'
 import { readInventory } from '../../member/state/inventory.ts'
 import { asMemberOwner } from '../../member/state/member-file.ts'
+import { readInstalledPath } from '../../platforms/systemd/service-config.ts'
 import { describePath } from '../../restore/formats.ts'
+import type { VerifiedBackup } from '../../restore/verify.ts'
 import { ActionCommand } from '../command.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
@@ -22,6 +27,7 @@ import { printResult } from '../output/result.ts'
 import { printWarning } from '../output/warnings.ts'
 
 const HEADINGS = ['CREATED', 'CLUSTER', 'REVISION', 'SIZE', 'CAS EXPIRE']
+const MAX_OMITTED_NAMES = 10
 
 interface ListFlags extends JsonFlag {
   readonly dataDir: string
@@ -60,27 +66,45 @@ async function listScheduled (dataDir: string): Promise<ListedBackup[]> {
 }
 
 async function listDirectory (directory: string, mayBeMissing = false): Promise<ListedBackup[]> {
-  return readBackupDirectory(directory).catch((cause: unknown) => {
+  const omitted: string[] = []
+  const backups = await readBackupDirectory(directory, name => omitted.push(name)).catch((cause: unknown) => {
     if (mayBeMissing && hasErrorCode(cause, 'ENOENT')) return []
     const hint = hasErrorCode(cause, 'ENOTDIR') ? 'For one file, use `lockkeeper backup verify`' : undefined
     throw new UsageError(`cannot list the backups in ${directory}: ${errorMessage(cause)}`,
       { code: 'FileUnreadable', cause, hint })
   })
+  if (omitted.length > 0) printWarning(describeOmitted(directory, omitted))
+  return backups
+}
+
+function describeOmitted (directory: string, names: readonly string[]): string {
+  const more = names.length > MAX_OMITTED_NAMES ? ` and ${names.length - MAX_OMITTED_NAMES} more` : ''
+  return `not listed, because they cannot be read as archives from \`lockkeeper backup\`: ` +
+    `${names.toSorted().slice(0, MAX_OMITTED_NAMES).join(', ')}${more} in ${directory}. To check one, use ` +
+    '`lockkeeper backup verify`'
+}
+
+/** Finds what the check of a database needs, where a restore would look for it. */
+export async function prepareCheck (signal: AbortSignal): Promise<CheckOptions> {
+  // This user may be unable to read the config file.
+  const installedEtcd = await readInstalledPath('member', 'etcd-binary').catch(() => undefined)
+  return { etcdutl: await findHostEtcdutl(installedEtcd), signal, scratchDir: chooseScratchDir() }
 }
 
 /** Creates the `backup verify` subcommand. */
 export function verifyBackupCommand (): Command {
   return new ActionCommand('verify', { dropPrivileges: 'never', checksVolume: true })
     .summary('check that a backup is complete and undamaged')
-    .description('Reads a whole backup, checks its checksums and its CAs, and changes nothing. Exits with status 2 ' +
-      'if it is damaged or unreadable.')
+    .description('Reads a whole backup, and checks its checksums, its CAs and, with etcdutl, its database. ' +
+      'Exits with status 2 if it is damaged or unreadable.')
     .argument('<file>', 'a file from `lockkeeper backup` or `etcdctl snapshot save`, or - for stdin')
     .addOption(jsonOption())
     .action(async (file: string, flags: JsonFlag) => {
       const { verifyBackup } = await import('../../restore/verify.ts')
       const progress = reportPercent(message => process.stderr.write(`${message}\n`))
       const onProgress = (bytes: number, totalBytes: number): void => { progress('verifying', bytes, totalBytes) }
-      const backup = await verifyBackup(file === '-' ? file : resolve(file), { onProgress }).catch((error: unknown) => {
+      const options = { ...await prepareCheck(new AbortController().signal), onProgress }
+      const backup = await verifyBackup(file === '-' ? file : resolve(file), options).catch((error: unknown) => {
         if (flags.json === true) printErrorEvent(process.stdout, error)
         throw error
       })
@@ -93,8 +117,9 @@ function formatList (backups: readonly BackupSummary[]): string {
   return formatColumns([[...HEADINGS, 'FILE'], ...backups.map(backup => [...toCells(backup), backup.path])])
 }
 
-function formatVerified (backup: BackupSummary): string {
-  return `${formatColumns([HEADINGS, toCells(backup)])}Verified ${describePath(backup.path)}.`
+function formatVerified (backup: VerifiedBackup): string {
+  const outcome = backup.warnings.some(({ code }) => code === CHECKSUMS_ONLY) ? 'The checksums match in' : 'Verified'
+  return `${formatColumns([HEADINGS, toCells(backup)])}${outcome} ${describePath(backup.path)}.`
 }
 
 function toCells (backup: BackupSummary): string[] {

@@ -4,8 +4,10 @@ import type { FileHandle } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { Writable } from 'node:stream'
 import type { Command } from 'commander'
+import { blameMember, CHECKSUMS_ONLY, withDatabaseCheck } from '../../backup/check.ts'
 import { requireReplaceable, streamBackup, writeBackup } from '../../backup/create.ts'
 import type { BackupOptions, BackupSource, SourceState } from '../../backup/create.ts'
+import { recordFailure } from '../../backup/schedule.ts'
 import { listContentWarnings } from '../../backup/summary.ts'
 import type { BackupWarning } from '../../backup/summary.ts'
 import { clusterOptions } from '../../config/options.ts'
@@ -23,12 +25,12 @@ import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { resolveTarget } from '../target.ts'
 import type { Target } from '../target.ts'
-import { listBackupsCommand, verifyBackupCommand } from './backup-files.ts'
+import { listBackupsCommand, prepareCheck, verifyBackupCommand } from './backup-files.ts'
 
 const STDOUT = '-'
 const SELF_EXPLAINING_CODES = [
   'EtcdUnreachable', 'EndpointsDisagree', 'SnapshotFailed', 'InsufficientDiskSpace', 'VerificationFailed',
-  'DataDiverged', 'FileModeIgnored'
+  'DataDiverged', 'DataCorrupt', 'FileModeIgnored'
 ]
 /** The subcommands of similar tools. An operator who types one expects no file of that name, with the CA keys. */
 const GUESSED_COMMANDS = ['ls', 'show', 'status', 'info', 'check', 'create', 'save', 'restore', 'delete', 'prune']
@@ -50,7 +52,7 @@ export function backupCommand (): Command {
   const command = new ActionCommand('backup', { dropPrivileges: 'in-action' })
     .summary('save the cluster\'s data, CAs and settings to a file, or list and verify backups')
     .description('Writes a snapshot of the local member, the CAs and the cluster settings to a .tar.gz file with ' +
-      'mode 0600. The file appears, or is replaced, only after it has been verified. Works without quorum. ' +
+      'mode 0600. The file appears, or is replaced, only after it has been checked. Works without quorum. ' +
       'The file grants full access to the cluster, so store it securely, on another host.')
     .usage('[options] <file>')
     .argument('<file>', 'the archive to write, or - for stdout')
@@ -135,7 +137,7 @@ export async function checkFileMode (file: FileHandle, isAllowed: boolean): Prom
 
 async function createBackup (path: string, flags: BackupFlags, options: BackupOptions): Promise<BackupReport> {
   const target = await resolveTarget(flags, { keepsRoot: true })
-  // The invoking user creates and renames the file. Everything in between runs as the owner of the member's state.
+  // The invoking user creates, checks and renames the file. The rest runs as the owner of the member's state.
   const withSource = async (write: (source: BackupSource) => Promise<SourceState>): Promise<SourceState> =>
     target.asOwner(async () => {
       await rejectK0s(target)
@@ -153,19 +155,32 @@ async function createBackup (path: string, flags: BackupFlags, options: BackupOp
   const beforeSnapshot = async (state: SourceState): Promise<void> => {
     if (existsSync(path)) requireReplaceable(state)
   }
-  const fileOptions = { ...options, beforeSnapshot }
+  const check = await prepareCheck(options.signal)
   const fileWarnings: BackupWarning[] = []
-  const writeFile = async (file: FileHandle): Promise<SourceState> => {
+  const writeFile = async (file: FileHandle): Promise<[SourceState, BackupWarning[]]> => {
     fileWarnings.push(...await checkFileMode(file, flags.allowInsecureMode === true))
-    return withSource(async source => writeBackup(file, source, fileOptions))
+    return withDatabaseCheck({ ...check, displaces: existsSync(path) }, async copy =>
+      withSource(async source => writeBackup(file, source, { ...options, beforeSnapshot, copy })))
   }
-  const state = path === STDOUT
-    ? await withSource(async source => streamBackup(stdout, source, options))
-    : await durable.streamFile(path, writeFile)
+  const writeStdout = async (): Promise<[SourceState, BackupWarning[]]> =>
+    withDatabaseCheck(check, async copy =>
+      withSource(async source => streamBackup(stdout, source, { ...options, copy })))
+  const saving = path === STDOUT ? writeStdout() : durable.streamFile(path, writeFile)
+  const [state, checkWarnings] = await saving.catch(async (cause: unknown) => {
+    const error = blameMember(cause)
+    if (hasErrorCode(error, 'DataCorrupt')) await reportToDoctor(target, error)
+    throw error
+  })
   if (path !== STDOUT) sizeBytes = (await lstat(path)).size
   const { createdAt, node, clusterId, revision, etcdVersion } = state.manifest
-  const warnings = [...listBackupWarnings(state, options), ...fileWarnings]
+  const warnings = [...checkWarnings, ...listBackupWarnings(state, options), ...fileWarnings]
   return { path, sizeBytes, createdAt, node, clusterId, revision, etcdVersion, warnings }
+}
+
+async function reportToDoctor ({ explicitAccess, node, asOwner }: Target, error: unknown): Promise<void> {
+  const memberDir = node?.memberDir
+  if (explicitAccess !== undefined || memberDir === undefined) return
+  await asOwner(async () => recordFailure(memberDir, errorMessage(error)))
 }
 
 async function rejectK0s ({ explicitAccess, node }: Target): Promise<void> {
@@ -208,7 +223,8 @@ function explainFailure (error: unknown, path: string, signal: AbortSignal): unk
   return new UsageError(`cannot back up to ${path}: ${dirname(path)} ${reason}`, { hint: 'Use another directory' })
 }
 
-function formatBackupReport ({ path, sizeBytes, node, revision }: BackupReport): string {
-  const outcome = path === STDOUT ? 'Wrote the backup to stdout' : `Saved and verified ${path}`
+function formatBackupReport ({ path, sizeBytes, node, revision, warnings }: BackupReport): string {
+  const saved = warnings.some(({ code }) => code === CHECKSUMS_ONLY) ? 'Saved' : 'Saved and verified'
+  const outcome = path === STDOUT ? 'Wrote the backup to stdout' : `${saved} ${path}`
   return `${outcome} (${formatSize(sizeBytes)}, revision ${revision}, from ${node}).`
 }

@@ -51,10 +51,12 @@ async function backUpWhileSyncing (platform: Platform, { quiet }: SyncFlags): Pr
   onInterrupt(() => { done.abort() }, { once: true })
   let syncing: Promise<void> | undefined
   try {
+    // A damaged config file must not prevent the backup.
+    const installedEtcd = await platform.readInstalledEtcd?.().catch(() => undefined)
     // lockkeeper-sync.service waits for this command, so the command must keep renewing during a long backup.
     const path = await backUpIfDue(platform.memberDir, done.signal, () => {
       syncing = syncPeriodically({ platform, onEvent: () => undefined }, done.signal)
-    })
+    }, installedEtcd)
     if (path !== undefined && quiet !== true) process.stdout.write(`Saved the backup ${sanitize(path)}.\n`)
   } finally {
     done.abort()

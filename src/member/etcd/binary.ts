@@ -123,7 +123,7 @@ export function listPathDirectories (env: NodeJS.ProcessEnv): string[] {
 }
 
 /** Lists the supported versions in the cache, newest first. Skips other entries, such as unfinished downloads. */
-async function listCachedVersions (cacheDir: string): Promise<EtcdVersion[]> {
+export async function listCachedVersions (cacheDir: string): Promise<EtcdVersion[]> {
   // The cache is optional, so a missing or unreadable one counts as empty.
   const names = await readdir(cacheDir).catch(() => [])
   return names

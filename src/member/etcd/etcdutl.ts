@@ -1,15 +1,17 @@
 /** Locates and runs `etcdutl`, which writes restored data so that Lockkeeper need not know etcd's storage format. */
-import { execFile } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
+import { once } from 'node:events'
 // eslint-disable-next-line no-restricted-imports -- the copy is temporary
 import { cp, mkdtemp, rm } from 'node:fs/promises'
+import type { FileHandle } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
-import { promisify } from 'node:util'
+import { text } from 'node:stream/consumers'
+import { formatVersion } from '../../etcd/version.ts'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { jsonParser, NUMBER } from '../../lib/json.ts'
-import { etcdCacheDir, listPathDirectories } from './binary.ts'
-import { PINNED_RELEASE } from './download.ts'
+import { etcdCacheDir, findEtcd, listCachedVersions, listPathDirectories } from './binary.ts'
 import { QUERY_TIMEOUT_MS, queryTimeoutError } from './query-timeout.ts'
 import { etcdEnvironment } from './spawn.ts'
 
@@ -22,6 +24,12 @@ const REVISION_EPOCH_MS = Date.UTC(2025, 0)
 const REVISIONS_PER_MS = 50
 
 const parseStatus = jsonParser({ type: 'object', properties: { revision: NUMBER }, required: ['revision'] })
+
+/** Failures of the host, which say nothing about the data. */
+const HOST_FAILURE = /out of memory|cannot allocate memory|permission denied|no such file or directory/
+
+/** etcdutl has run, and has reported an error in its input, or crashed on it. */
+export class EtcdutlRejection extends LockkeeperError {}
 
 export interface SnapshotRestore {
   readonly snapshotFile: string
@@ -41,11 +49,22 @@ export async function findEtcdutl (etcdBinary: string, ...otherDirs: string[]): 
   return findWithOption([dirname(etcdBinary), ...otherDirs], ['snapshot', 'restore'], '--bump-revision')
 }
 
+/**
+ * Like {@link findEtcdutl}, on a host that may have no etcd.
+ * @param installedEtcd the etcd that this host's services run, if any
+ */
+export async function findHostEtcdutl (installedEtcd: string | undefined): Promise<string | undefined> {
+  if (installedEtcd !== undefined) return findEtcdutl(installedEtcd)
+  const found = await findEtcd()
+  return findWithOption(found.ok ? [dirname(found.etcd.path)] : [], ['snapshot', 'restore'], '--bump-revision')
+}
+
 async function findWithOption (
   preferredDirs: readonly string[], command: readonly string[], option: string
 ): Promise<string | undefined> {
   const onPath = listPathDirectories(process.env)
-  for (const directory of [...preferredDirs, ...onPath, join(etcdCacheDir(), PINNED_RELEASE.version)]) {
+  const cached = (await listCachedVersions(etcdCacheDir())).map(version => join(etcdCacheDir(), formatVersion(version)))
+  for (const directory of [...preferredDirs, ...onPath, ...cached]) {
     const path = resolve(directory, 'etcdutl')
     const timeout = AbortSignal.timeout(QUERY_TIMEOUT_MS)
     const help = await run(path, [...command, '--help'], timeout)
@@ -84,6 +103,21 @@ export async function hasV2Data (
 }
 
 /**
+ * Checks every page of a snapshot's database, and returns its last revision. A restore begins with this.
+ * @param snapshot a path, or an open file, which need not have a name
+ * @throws EtcdutlRejection if it is damaged
+ */
+export async function inspectSnapshot (
+  etcdutl: string, snapshot: string | FileHandle, signal: AbortSignal
+): Promise<number> {
+  const [path, stdin] = typeof snapshot === 'string' ? [snapshot, undefined] : ['/proc/self/fd/0', snapshot.fd]
+  const status = await run(etcdutl, ['snapshot', 'status', path, '--write-out=json'], signal, stdin)
+  const revision = parseStatus(status)?.revision
+  if (revision !== undefined) return revision
+  throw new LockkeeperError(`cannot parse the output of \`etcdutl snapshot status\`: ${status}`)
+}
+
+/**
  * Creates the data directory of a one-member cluster with a new ID. All of the snapshot's revisions are marked as
  * compacted, so that watches fail and clients resync.
  * @returns the snapshot's last revision, and the revision at which the new cluster starts
@@ -92,9 +126,7 @@ export async function hasV2Data (
 export async function restoreSnapshot (
   etcdutl: string, { snapshotFile, hasChecksum, etcdDir, name, peerUrl }: SnapshotRestore, signal: AbortSignal
 ): Promise<{ readonly from: number, readonly to: number }> {
-  const status = await run(etcdutl, ['snapshot', 'status', snapshotFile, '--write-out=json'], signal)
-  const from = parseStatus(status)?.revision
-  if (from === undefined) throw new LockkeeperError(`cannot parse the output of \`etcdutl snapshot status\`: ${status}`)
+  const from = await inspectSnapshot(etcdutl, snapshotFile, signal)
   const to = chooseRevision(from, Date.now())
   await run(etcdutl, [
     'snapshot', 'restore', snapshotFile, `--skip-hash-check=${String(!hasChecksum)}`, `--data-dir=${etcdDir}`,
@@ -117,13 +149,18 @@ export function chooseRevision (snapshotRevision: number, nowMs: number): number
   return isUsable ? clockRevision : snapshotRevision + MIN_REVISION_BUMP
 }
 
-async function run (etcdutl: string, args: readonly string[], signal: AbortSignal): Promise<string> {
-  try {
-    return (await promisify(execFile)(etcdutl, args, { env: etcdEnvironment(), signal })).stdout
-  } catch (cause) {
-    signal.throwIfAborted()
-    const { stderr = '' } = cause as { readonly stderr?: string }
-    const detail = /^(?:Error|panic): (.*)/m.exec(stderr)?.[1] ?? errorMessage(cause)
-    throw new LockkeeperError(`\`etcdutl ${args.slice(0, 2).join(' ')}\` failed: ${detail}`, { cause })
-  }
+async function run (etcdutl: string, args: readonly string[], signal: AbortSignal, stdin?: number): Promise<string> {
+  const failed = `\`etcdutl ${args.slice(0, 2).join(' ')}\` failed`
+  const child = spawn(etcdutl, args, { env: etcdEnvironment(), signal, stdio: [stdin ?? 'ignore', 'pipe', 'pipe'] })
+  const outputs = [child.stdout, child.stderr].map(async stream => stream === null ? '' : text(stream))
+  const [[stdout = '', stderr = '']] = await Promise.all([Promise.all(outputs), once(child, 'close')])
+    .catch((cause: unknown) => {
+      signal.throwIfAborted()
+      throw new LockkeeperError(`${failed}: ${errorMessage(cause)}`, { cause })
+    })
+  if (child.exitCode === 0) return stdout
+  const reported = /^(?:Error|panic|fatal error): (.*)/m.exec(stderr)?.[1]
+  if (reported !== undefined && !HOST_FAILURE.test(reported)) throw new EtcdutlRejection(`${failed}: ${reported}`)
+  const detail = reported ?? child.signalCode ?? (stderr.trim() || `exit status ${child.exitCode}`)
+  throw new LockkeeperError(`${failed}: ${detail}`)
 }

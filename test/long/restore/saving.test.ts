@@ -25,6 +25,10 @@ import type { CommandResult } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
 
 buildExecutable()
+// The commands inherit this, and check each backup with that etcdutl.
+const toolsDir = await temporaryDirectory(t)
+await symlink(await buildEtcdTools(), join(toolsDir, 'etcdutl'))
+process.env['PATH'] = `${toolsDir}:${process.env['PATH'] ?? ''}`
 
 const read = async (path: string): Promise<Backup> => readArchive(createReadStream(path))
 
@@ -75,8 +79,7 @@ await t.test('a standalone cluster, in which m3 has no CA keys', async t => {
 
     const cwd = await temporaryDirectory(t)
     const peerUrl = await freeUrl('http')
-    await symlink(await buildEtcdTools(), join(cwd, 'etcdutl'))
-    execFileSync('sh', ['-c', `tar -xzf ${path} && ./etcdutl snapshot restore snapshot.db --data-dir=data --name=r ` +
+    execFileSync('sh', ['-c', `tar -xzf ${path} && etcdutl snapshot restore snapshot.db --data-dir=data --name=r ` +
     `--initial-cluster=r=${peerUrl} --initial-advertise-peer-urls=${peerUrl}`], { cwd, stdio: 'pipe' })
     t.match(JSON.parse((await lockkeeper('backup', 'verify', '--json', join(cwd, 'snapshot.db'))).stdout),
       { revision: /^\d+$/, clusterId: null, warnings: [{ code: 'CaKeysMissing' }] }, 'a plain snapshot is verified too')
@@ -157,7 +160,7 @@ await t.test('a standalone cluster, in which m3 has no CA keys', async t => {
 await t.test('under systemd', async t => {
   const [node, controller] = await bootMachines(t, 2) as [Machine, Machine]
   for (const machine of [node, controller]) await copyBinaries(machine)
-  await node.copy(await buildEtcdTools(), '/usr/bin/etcdctl')
+  for (const name of ['etcdctl', 'etcdutl']) await node.copy(await buildEtcdTools(), `/usr/bin/${name}`)
   await node.mustRun(`mkdir /srv/etcd && mount -t tmpfs -o size=4g,mode=700 tmpfs /srv/etcd
     ./lockkeeper install member --init --data-dir /srv/etcd && lockkeeper cert issue test --out test &&
     . test/etcdctl.env && for i in $(seq 20); do head -c 1M /dev/urandom | etcdctl put filler/$i; done`)
@@ -167,7 +170,7 @@ await t.test('under systemd', async t => {
 
   await t.test('root owns the file, also in a directory that the service user cannot write or shares', async t => {
     for (const path of ['/root/backup.tgz', '/tmp/backup.tgz']) {
-      await node.mustRun(`lockkeeper backup ${path}`)
+      t.match(await node.mustRun(`lockkeeper backup ${path}`), 'Saved and verified')
       t.equal(await node.mustRun(`stat -c '%U %a' ${path}`), 'root 600\n')
     }
   })
