@@ -18,8 +18,8 @@ export const FINDING_CODES = [
   'CaExpiring', 'CaNotLoaded', 'InstallIncomplete', 'RestoreIncomplete', 'ClientUrlUnreachable', 'VotersShareNode',
   'ExternalLearner', 'EndpointsDisagree', 'NoServer', 'ClientTermsDiffer', 'AccessFlagsDiffer', 'AccessFlagsUnknown',
   'K0sStopped', 'K0sExiting', 'K0sJoining', 'K0sNotReady', 'K0sTokenIgnored', 'JoinerRefused',
-  'ClientCertificateExpiring', 'EtcdutlMissing', 'VolumeNotWritable', 'UnsafePeerURL', 'ClustersShareUrl', 'CaRotating',
-  'ClientNotReissued', 'SyncStopped'
+  'ClientCertificateExpiring', 'EtcdutlMissing', 'UnitFailed', 'VolumeNotWritable', 'UnsafePeerURL', 'ClustersShareUrl',
+  'CaRotating', 'ClientNotReissued', 'SyncStopped'
 ] as const
 
 export type FindingCode = typeof FINDING_CODES[number]
