@@ -40,6 +40,11 @@ export function isUpgradeSupported (from: string, to: string): boolean {
   return to === from || coerce(from)?.inc('minor').version === coerce(to)?.version
 }
 
+/** Reports whether a version belongs to a later minor version than one such as `3.5`. */
+export function isLaterMinorVersion ({ major, minor }: EtcdVersion, minorVersion: string): boolean {
+  return coerce(minorVersion)?.compare(`${major}.${minor}.0`) === -1
+}
+
 /** Reports whether an etcd version has learners. Returns undefined if the version is invalid. */
 export function supportsLearners (text: string): boolean | undefined {
   const version = parseVersion(text)

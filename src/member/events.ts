@@ -42,6 +42,7 @@ export type WarningCode =
   | 'PeerUrlUnregistered' // The cluster lists another peer URL for the member than the one that it uses.
   | 'SettingsUnknown' // Some of the other members' etcd flags could not be read.
   | 'TokenUnconfirmed' // The token is for another cluster than the existing member's, or may be.
+  | 'UpgradeUnsafe' // etcd starts on a later minor version, although its upgrade guide forbids that for now.
 
 export type JoinEvent =
   /** The joiner is requesting a membership. `dataLost` is the ID of the former member whose data was lost. */

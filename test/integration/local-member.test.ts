@@ -8,6 +8,7 @@ import { fetchHash } from '../../src/member/etcd/hash.ts'
 import { MemberDir } from '../../src/member/state/directory.ts'
 import { readLastRevision } from '../../src/member/storage/database.ts'
 import { readDataVersion, readLocalMember, readOtherPeerUrls } from '../../src/member/storage/local-member.ts'
+import { countStoredLearners } from '../../src/member/storage/stored-learners.ts'
 import { copyLocalData } from '../../src/restore/replay.ts'
 import type { ReplaySpec } from '../../src/restore/replay.ts'
 import { findTestEtcd, startCluster, startMember } from '../support/etcd.ts'
@@ -44,6 +45,7 @@ t.test('reads the identity, peers and etcd version of a joined member from its d
     otherClientUrls: [first.clientUrl]
   }
   t.same(await readLocalMember(second.dataDir), expected)
+  t.equal(await countStoredLearners(second.dataDir), 1)
   const [segment = ''] = await readdir(join(second.dataDir, 'member', 'wal'))
   const segmentPath = join(second.dataDir, 'member', 'wal', segment)
   const content = await readFile(segmentPath, 'latin1')

@@ -10,6 +10,7 @@ import {
   isAdmitted, readMemberFile, readMoveAsideId, removeMemberFile, updateMember, withoutMembership
 } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
+import { readHolderUptimeMs } from '../storage/holder.ts'
 import { isLocalPeerUrl } from './address-change.ts'
 import type { JoinContext } from './context.ts'
 import { dryRunReplacement } from './replacement.ts'
@@ -50,6 +51,11 @@ export async function moveMemberAside (
   if (member !== undefined && isLocal && await isListening(toLocalPeerUrl(member))) {
     throw new MemberUsageError('MemberRunning', 'cannot apply --move-aside: a process is listening at ' +
       member.peerUrl, { hint: 'If it is this member, stop it first' })
+  }
+  // An etcd that another tool runs has no state file.
+  if (await readHolderUptimeMs(memberDir.findEtcdDir()) !== undefined) {
+    throw new MemberUsageError('MemberRunning', `cannot apply --move-aside: an etcd is running on ${memberDir.path}`,
+      { hint: 'Stop it first' })
   }
   await moveEtcdDataAside(context)
   // This abandons any unfinished restore. Its record holds CA keys, which the new member may not be granted.

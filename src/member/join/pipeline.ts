@@ -120,6 +120,7 @@ async function restartMember (
   const allowed = isFixed ? { ...context, peerUrl: undefined } : context
   const stored = local.kind === 'start' ? local.member : undefined
   const member = await (stored ? phases.resumeMember(allowed, stored) : phases.adoptMember(allowed, local.binary))
+  await phases.checkUpgrade(context, member, local.binary)
   if (isFixed && normalizePeerUrl(peerUrl ?? member.peerUrl) !== normalizePeerUrl(member.peerUrl)) {
     const message = `ignoring --peer-url: this member is registered at ${member.peerUrl}. ` +
       `To move it, ${platform.remedies.move}`

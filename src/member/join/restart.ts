@@ -2,3 +2,4 @@
 export { applyMoveAside } from './move-aside.ts'
 export { adoptMember } from './phases/adopt.ts'
 export { resumeMember } from './phases/resume.ts'
+export { checkUpgrade } from './preflight/upgrade.ts'

@@ -113,7 +113,7 @@ function parseEntryRole (data: Buffer, memberId: string): Role | undefined {
 }
 
 /** Returns the member's role in a snapshot file, or undefined if the member is not listed. */
-function parseSnapshotRole (file: Buffer, memberId: string): Role | undefined {
+export function parseSnapshotRole (file: Buffer, memberId: string): Role | undefined {
   const { crc, data } = decodeMessage('SnapshotFile', file)
   if (data.length === 0) throw new FormatError('snapshot is empty')
   if (crc32c(data, 0) !== crc) throw new FormatError('checksum mismatch')

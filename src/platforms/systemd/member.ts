@@ -108,7 +108,8 @@ export async function planMemberInstall (given: MemberRequest, context: PlanCont
   const existing = await inspectMemberData(memberDir, request.moveAside)
   await checkLocalPrerequisites(request, memberDir, existing, context)
   const etcd = await planEtcdBinary(request, existing.dataVersion, program.binDir, context)
-  if (etcd.upgrade !== undefined) await checkUpgrade(memberDir, existing, etcd.upgrade, context)
+  const upgrade = etcd.upgrade && { ...etcd.upgrade, flags: request.extraFlags.values }
+  if (upgrade !== undefined) await checkUpgrade(memberDir, existing, upgrade, context)
   const host = { memberDir, extraFlags: request.extraFlags, existing, program, etcd }
   const bootstrap = await planStart(request, host, context)
   const withServers = { ...request, token: bootstrap.token ?? request.token }
