@@ -133,16 +133,18 @@ async function readTokenTarget (
 }
 
 /** Reports the other clusters behind the external URL, if this one has quorum, and what could not be checked. */
-export async function checkSharedUrl (host: HostState, view: ClusterView, timeoutMs: number): Promise<Finding[]> {
+export async function checkSharedUrl (
+  host: HostState, view: ClusterView, timeoutMs: number, connectTimeoutMs?: number
+): Promise<Finding[]> {
   const target = await readTokenTarget(host, view)
   if (target?.externalUrl === undefined) return []
-  const query = { url: target.externalUrl, ca: target.ca, clusterId: hexId(memberId(view.clusterId)) }
+  const query = { url: target.externalUrl, ca: target.ca, clusterId: hexId(memberId(view.clusterId)), connectTimeoutMs }
   const { namesakes, gaps } = await surveySharedUrl(query, timeoutMs)
   const findings = namesakes.map(namesake => diagnoseNamesake(query, namesake))
   if (gaps.length === 0) return findings
   const message = `Cannot rule out a second cluster at the external URL ${query.url}: ${gaps.join(', ')}.`
-  const remediation = timeoutMs < API_TIMEOUT_MS
-    ? 'Run `lockkeeper doctor`, which waits longer.'
+  const remediation = connectTimeoutMs !== undefined
+    ? 'Run `lockkeeper doctor`, which checks that URL further.'
     : 'Check that the URL leads only to working servers of this cluster, or run `lockkeeper doctor` on another node.'
   return [...findings, createFinding('CheckIncomplete', message, remediation)]
 }

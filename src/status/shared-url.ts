@@ -1,9 +1,10 @@
 /** Finds other clusters behind this cluster's external URL. A joiner could enter any of them. */
 import type { ViewSource } from '../admission/responses.ts'
 import { identifyApi } from '../api/identify.ts'
+import { dial } from '../lib/dial.ts'
 import { resolveHost } from '../lib/dns.ts'
 import { hexId, memberId } from '../lib/etcd.ts'
-import { urlHost } from '../lib/net.ts'
+import { replaceHost, urlHost } from '../lib/net.ts'
 import { createFinding } from './findings.ts'
 import type { Finding } from './findings.ts'
 
@@ -18,6 +19,12 @@ interface Sighting {
   readonly clusterId: string
   /** False if this cluster's CA does not verify its certificate. */
   readonly isVerified: boolean
+}
+
+/** Has neither field if no Lockkeeper server is at the address, as when it refuses connections. */
+interface AddressResult {
+  readonly sighting?: Sighting
+  readonly gap?: string
 }
 
 /** Another cluster behind the external URL. */
@@ -39,6 +46,8 @@ export interface SharedUrlQuery {
   readonly ca: string
   /** This cluster's ID, in hexadecimal. */
   readonly clusterId: string
+  /** Gives up sooner on a host that is gone. A busy host still accepts a connection at once. */
+  readonly connectTimeoutMs?: number | undefined
 }
 
 /** Returns the hexadecimal ID of a server's cluster, unless etcd has failed to confirm its quorum. */
@@ -55,18 +64,21 @@ export async function surveySharedUrl (
   const addresses = [...new Set(await resolve(host))].slice(0, MAX_ADDRESSES)
   if (addresses.length === 0) return { namesakes: [], gaps: [`${host} was not resolved`] }
   const connectionsEach = Math.ceil(MIN_CONNECTIONS / addresses.length)
-  const targets = addresses.flatMap(address => Array.from({ length: connectionsEach }, () => address))
-  const results = await Promise.all(targets.map(async address => probeAddress(query, address, timeoutMs)))
+  const results = (await Promise.all(addresses.map(async (address): Promise<AddressResult[]> => {
+    if (await isUnreachable(query, address)) return [{ gap: `${address} could not be reached` }]
+    return Promise.all(Array.from({ length: connectionsEach }, async () => probeAddress(query, address, timeoutMs)))
+  }))).flat()
   return {
     namesakes: listNamesakes(query.clusterId, results.flatMap(({ sighting }) => sighting ?? [])),
     gaps: [...new Set(results.flatMap(({ gap }) => gap ?? []))]
   }
 }
 
-/** Returns neither field if no Lockkeeper server is at the address, as when it refuses connections. */
-async function probeAddress (
-  { url, ca }: SharedUrlQuery, address: string, timeoutMs: number
-): Promise<{ sighting?: Sighting, gap?: string }> {
+async function isUnreachable ({ url, connectTimeoutMs }: SharedUrlQuery, address: string): Promise<boolean> {
+  return connectTimeoutMs !== undefined && (await dial(replaceHost(url, address), connectTimeoutMs)).port === 'unknown'
+}
+
+async function probeAddress ({ url, ca }: SharedUrlQuery, address: string, timeoutMs: number): Promise<AddressResult> {
   const verified = await identifyApi(url, ca, timeoutMs, address)
   // A cluster that was created on its own has other CAs.
   const api = !verified.ok && verified.hasResponded ? await identifyApi(url, undefined, timeoutMs, address) : verified

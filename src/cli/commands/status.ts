@@ -8,7 +8,7 @@ import type { AdmissionStatus, MembershipStatus } from '../../api/schemas.ts'
 import { readReport } from '../../bootstrap/election/report.ts'
 import { checkClientCertificates } from '../../clients/findings.ts'
 import { clusterOptions } from '../../config/options.ts'
-import { checkSharedUrl, probeApi } from '../../doctor/join-api.ts'
+import { API_TIMEOUT_MS, checkSharedUrl, probeApi } from '../../doctor/join-api.ts'
 import { diagnoseOutage } from '../../doctor/outage.ts'
 import { checkRecordedFlags } from '../../doctor/recorded-flags.ts'
 import { diagnoseConflicts } from '../../doctor/split-brain.ts'
@@ -42,7 +42,7 @@ import { withTokens } from '../token-store.ts'
 
 const WATCH_INTERVAL_MS = 500
 /** A name may still list a host that is gone, which must not hold up the status. `doctor` waits longer. */
-const URL_TIMEOUT_MS = 1_000
+const CONNECT_TIMEOUT_MS = 1_000
 /** With --watch, the external URL and the members' flags are checked this often. */
 const CHECK_INTERVAL_MS = 10_000
 const PAGE_TOKEN_TTL_MS = 12 * 3_600_000
@@ -99,6 +99,8 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
   const { views, policy, server, node } = cluster
   const platform = node?.memberDir === undefined ? undefined : choosePlatform(node.memberDir)
   const isJson = flags.json === true
+  // A frozen server must not freeze the watch, which repeats the check anyway.
+  const urlTimeoutMs = flags.watch === true ? CONNECT_TIMEOUT_MS : API_TIMEOUT_MS
   const recentChecks = createMemo<Promise<Finding[][]>>(CHECK_INTERVAL_MS)
   const render = async (view: ClusterView | undefined): Promise<string> => {
     if (view === undefined) {
@@ -110,8 +112,9 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
     const protection = await readProtection(server, view)
     const protectionReport = protection && reportProtection(protection, view)
     const admission = reportAdmission(view, policy(), protectionReport, platform?.adviseOnAbsence)
-    const checks = await recentChecks(async () =>
-      Promise.all([checkSharedUrl(cluster, view, URL_TIMEOUT_MS), checkRecordedFlags(cluster, view)]))
+    const checks = await recentChecks(async () => Promise.all([
+      checkSharedUrl(cluster, view, urlTimeoutMs, CONNECT_TIMEOUT_MS), checkRecordedFlags(cluster, view)
+    ]))
     const findings = [
       ...await diagnoseConflicts(cluster, view),
       ...checks.flat(),

@@ -234,15 +234,18 @@ t.test('clears a NOSPACE alarm once there is room, and joins resume', async t =>
 })
 
 t.test('status and a starting server name the step that clears a database full of history', async t => {
-  const { first, etcd } = await setUp(t, SMALL_QUOTA)
+  const { first, etcd } = await setUp(t, SMALL_QUOTA, 1)
   await fill(etcd, () => 'key')
   const advice = /`lockkeeper defrag --compact`.*never compacted/
   const { stdout } = await lockkeeper('status', ...accessFlags(first))
   t.match(stdout, advice)
   t.notMatch(stdout, '`lockkeeper defrag`')
   const server = await serve(t, first)
-  t.match(server.output(), new RegExp(`cannot join yet.*NOSPACE.*${advice.source}`, 's'))
-  t.match(await defrag(first, '--compact'), { code: 0, alarm: 'cleared' })
+  const banner = await until('the banner is printed', () => /Lockkeeper \S+ admits.*/s.exec(server.output())?.[0])
+  t.match(banner, new RegExp(`cannot join yet.*NOSPACE.*${advice.source}`, 's'))
+  t.has(await server.request('GET', '/readyz'), { status: 200, headers: { 'lockkeeper-alarm': 'NOSPACE' } })
+  const { code, alarm, error } = await defrag(first, '--compact')
+  t.same({ code, alarm, error }, { code: 0, alarm: 'cleared', error: undefined })
 })
 
 t.test('waits for a join in progress, unless a NOSPACE alarm blocks that join', async t => {
