@@ -89,6 +89,7 @@ export async function createRotation (
   if (readiness.kind === 'ask') {
     await confirm(readiness.question)
     // The question may have been open for hours.
+    if (!isActive(await readMemberFile(memberDir))) throw refuseChangedMember()
     readiness = await awaitReadiness(memberDir, member, onWait)
   }
   if (readiness.kind === 'refuse') throw refuseRotation(START, readiness.blocker)
@@ -232,8 +233,12 @@ async function begin (
     etcd: { old: old.etcd, next: next.etcd },
     cluster: { old: old.cluster, next: next.cluster }
   })
-  if (rotation !== undefined) return rotation
-  throw refuseRotation(START, {
+  if (rotation === undefined) throw refuseChangedMember()
+  return rotation
+}
+
+function refuseChangedMember (): RefusedError {
+  return refuseRotation(START, {
     summary: 'this node\'s member has left, or its CAs have changed, since this command began',
     hint: 'Run it again on a node that is a member'
   })
