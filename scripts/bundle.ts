@@ -26,8 +26,6 @@ const inlineAssets: Plugin = {
       const values = Object.entries(await import(path) as Record<string, unknown>)
       return { contents: values.map(([name, value]) => `export const ${name} = ${JSON.stringify(value)}`).join('\n') }
     })
-    // grpc-js imports it only for the services of a gRPC server.
-    builder.onResolve({ filter: /^@grpc\/proto-loader$/ }, () => ({ path: join(EMBEDDED, 'proto-loader.cjs') }))
     builder.onLoad({ filter: /\/etcd3\/lib\/connection-pool\.js$/ }, ({ path }) => {
       const text = readFileSync(path, 'utf8')
       const loadCall = 'loadSync)(`${__dirname}/../proto/rpc.proto`'
