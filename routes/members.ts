@@ -6,7 +6,7 @@ import {
 } from '../src/api/schemas.ts'
 import { hexId, isPending, memberIdFromHex } from '../src/lib/etcd.ts'
 import { requireToken } from '../src/plugins/auth.ts'
-import { Problem, requireView } from '../src/plugins/problems.ts'
+import { Problem, requireView, throwIfBlocked } from '../src/plugins/problems.ts'
 import { reportMember, reportMembers } from '../src/status/report.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
 
@@ -66,7 +66,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     }
     const message = `requested with token ${token.id}`
     const blocker = await removeMember(member.id, message, reply.negotiateHoldMs(), { tokenId: token.id })
-    if (blocker !== undefined) throw new Problem(blocker.reason, blocker.detail)
+    throwIfBlocked(blocker)
     return reply.status(204).send()
   })
 }

@@ -1,8 +1,9 @@
 /** /v1beta1/admission/pause: pauses and resumes admission. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
+import { createPause } from '../src/admission/state/pause.ts'
 import { NoContent, PauseRequestBody, PauseStatus } from '../src/api/schemas.ts'
 import { requireToken } from '../src/plugins/auth.ts'
-import { pauseAdmission, resumeAdmission } from '../src/plugins/pause.ts'
+import { throwIfBlocked } from '../src/plugins/problems.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   app.put('/v1beta1/admission/pause', {
@@ -16,7 +17,9 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       examples: { request: { 'With a reason': { reason: 'upgrading etcd' } } }
     }
   }, async request => {
-    return pauseAdmission(app.joinServices.admission, `token ${requireToken(request).id}`, request.body?.reason)
+    const pause = createPause(`token ${requireToken(request).id}`, request.body?.reason)
+    throwIfBlocked(await app.joinServices.admission.setPause(pause))
+    return pause
   })
 
   app.delete('/v1beta1/admission/pause', {
@@ -28,7 +31,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       response: { 204: NoContent }
     }
   }, async (_request, reply) => {
-    await resumeAdmission(app.joinServices.admission)
+    throwIfBlocked(await app.joinServices.admission.setPause(undefined))
     return reply.status(204).send()
   })
 }

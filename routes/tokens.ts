@@ -1,9 +1,10 @@
 /** /v1beta1/tokens: remote token management for administrators. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { CreateTokenRequestBody, CreateTokenResponse, NoContent, TokenList, TokenParams } from '../src/api/schemas.ts'
-import { isEntitledToCaKeys, recordKeyDelivery, requireToken } from '../src/plugins/auth.ts'
+import { readKeyAccess, recordKeyDelivery, requireToken } from '../src/plugins/auth.ts'
 import { Problem } from '../src/plugins/problems.ts'
 import { SIGNING_LIMIT } from '../src/plugins/rate-limit.ts'
+import { isEntitledToCaKeys } from '../src/tokens/key-grant.ts'
 import { parseTokenRequest } from '../src/tokens/spec.ts'
 
 const CREATE_SCHEMA = {
@@ -26,7 +27,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     if ('field' in spec) throw new Problem('BadRequest', `${spec.field}: ${spec.message}`)
     const { id } = requireToken(request)
     const wantsCaKeys = spec.caKeys ?? (isStandalone && spec.role === 'controller')
-    const caKeys = wantsCaKeys && await isEntitledToCaKeys(request)
+    const caKeys = wantsCaKeys && isEntitledToCaKeys(await readKeyAccess(request))
     if (spec.caKeys === true && !caKeys) {
       throw new Problem('NoCaKeys', `token ${id} does not grant access to the CA keys. ` +
         'Use a token created with `lockkeeper token create --role admin --with-ca-keys`')

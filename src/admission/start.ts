@@ -1,6 +1,6 @@
 /** Wires together the view cache, reconciler and gatekeeper of one server replica. */
 import { coalesceReads } from '../lib/coalesce.ts'
-import type { EtcdResult, MemberId } from '../lib/etcd.ts'
+import type { MemberId } from '../lib/etcd.ts'
 import { waitAtMost } from '../lib/poll.ts'
 import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { startCleanup } from './cleanup.ts'
@@ -43,8 +43,8 @@ export interface AdmissionService {
   ) => Promise<Wait | Refusal | undefined>
   /** Cancels the queued and unstarted joins of a revoked token. */
   cancelJoins: (tokenId: string) => Promise<boolean>
-  /** Pauses admission on all replicas, or resumes it if `pause` is undefined. */
-  setPause: (pause: Pause | undefined) => Promise<EtcdResult<void>>
+  /** Pauses admission on all replicas, or resumes it if `pause` is undefined. Returns undefined on success. */
+  setPause: (pause: Pause | undefined) => Promise<Wait | undefined>
   /** Shares a report with the other replicas. Best effort: call it periodically. */
   publishReport: (report: ReplicaReport) => Promise<void>
   /** Stops background work, releases the join lock and deregisters the replica. Call `gatekeeper.drain` first. */
@@ -78,7 +78,12 @@ export async function startAdmission (
       return removeMember(context, id, message, { ...options, timeoutMs })
     },
     cancelJoins: async tokenId => cancelJoins(context, [tokenId]),
-    setPause: async pause => setPause(deps.store, pause),
+    async setPause (pause) {
+      const blocker = await setPause(deps.store, pause)
+      // Otherwise the caller's next request could be answered from a view that predates the change.
+      if (blocker === undefined) await views.refresh()
+      return blocker
+    },
     publishReport: async report => registration.publishReport(report, views.latest()),
     async close () {
       closed.abort()

@@ -19,7 +19,6 @@ import { createReporter, reportRemovals } from './events.ts'
 import { closeOpenResponses, logProblems, requireHttps } from './hooks.ts'
 import { exportMetrics } from './metrics.ts'
 import { createOperations } from './operations.ts'
-import { nameOptions, nameOptionsInError, nameOptionsInLog } from './option-names.ts'
 import { parseOptions } from './options.ts'
 import type { EmbeddedOptions } from './options.ts'
 import { shieldRoutes } from './shield.ts'
@@ -66,8 +65,7 @@ async function serveJoinApi (scope: FastifyInstance, options: EmbeddedOptions): 
   const { close, ...lifetime } = startLifetime()
   scope.addHook('onClose', close)
   try {
-    const serializers = { msg: nameOptionsInLog, detail: nameOptionsInLog }
-    const logger = scope.log.child({ plugin: 'lockkeeper', prefix: scope.prefix }, { serializers })
+    const logger = scope.log.child({ plugin: 'lockkeeper', prefix: scope.prefix })
     const metrics = exportMetrics(options, lifetime.onClose)
     const context = { ...lifetime, logger, metrics: metrics.recorder, dataDir: options.dataDir }
     const services = await openServices(context, options, scope.prefix)
@@ -81,7 +79,7 @@ async function serveJoinApi (scope: FastifyInstance, options: EmbeddedOptions): 
   } catch (error) {
     // Few applications call `close()` after a failed start, and the services would keep the process alive.
     await close()
-    throw nameOptionsInError(error)
+    throw error
   }
 }
 
@@ -103,7 +101,7 @@ async function openServices (context: ServiceContext, options: EmbeddedOptions, 
     replica: { address: `fastify://${hostname()}${prefix}`, caFingerprint: '' }
   })
   if (report !== undefined) reportRemovals(services.admission.views, report, context.shutdownSignal)
-  return { ...services, authenticate: authenticate && adaptAuthenticate(authenticate), embedding: { nameOptions } }
+  return { ...services, authenticate: authenticate && adaptAuthenticate(authenticate), isEmbedded: true }
 }
 
 async function loadPki ({ pkiDir, etcd }: EmbeddedOptions): Promise<SharedPki> {

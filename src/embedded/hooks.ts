@@ -8,7 +8,6 @@ import { GRACE_MS } from '../plugins/draining.ts'
 import { isClosed } from '../plugins/hold.ts'
 import { Problem } from '../plugins/problems.ts'
 import { MAX_DETAIL_LENGTH } from '../plugins/request-log.ts'
-import { nameOptions } from './option-names.ts'
 
 const POLL_INTERVAL_MS = 10
 
@@ -31,7 +30,7 @@ export const logProblems = fp(async app => {
   app.addHook('onResponse', async ({ joinCaller: caller, joinProblem: problem, log }) => {
     if (problem === undefined) return
     const token = caller?.kind === 'known' ? caller.token.id : undefined
-    const detail = shorten(nameOptions(problem.fields.loggedDetail ?? problem.message), MAX_DETAIL_LENGTH)
+    const detail = shorten(problem.fields.loggedDetail ?? problem.message, MAX_DETAIL_LENGTH)
     log.info({ token, reason: problem.reason, detail }, 'request not granted')
   })
 }, { name: 'log-problems' })

@@ -5,15 +5,14 @@ import { findMember } from '../admission/find-member.ts'
 import { describeOutage } from '../admission/responses.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { AdmissionService } from '../admission/start.ts'
+import { createPause } from '../admission/state/pause.ts'
 import type { MemberSummary } from '../api/schemas.ts'
 import { note } from '../config/parse.ts'
 import { LockkeeperError, UsageError } from '../lib/errors.ts'
 import { hexId, memberId } from '../lib/etcd.ts'
 import { asText, OptionReader } from '../lib/option-reader.ts'
-import { pauseAdmission, resumeAdmission } from '../plugins/pause.ts'
-import { Problem } from '../plugins/problems.ts'
+import { Problem, throwIfBlocked } from '../plugins/problems.ts'
 import { reportMembers } from '../status/report.ts'
-import { nameOptionsInError } from './option-names.ts'
 
 /** As the default of `member remove --timeout`. */
 const REMOVAL_TIMEOUT_MS = 60_000
@@ -42,7 +41,7 @@ export function createOperations (registrations: Registrations, logger: FastifyB
     members: async () => attempt('list the members', async () => listMembers(admission)),
     remove: async member => change(`remove member ${member}`, async () => remove(admission, member, logger)),
     pause: async reason => change('pause admission', async () => pause(admission, reason)),
-    resume: async () => change('resume admission', async () => resumeAdmission(admission))
+    resume: async () => change('resume admission', async () => resume(admission))
   }
 }
 
@@ -59,12 +58,16 @@ async function remove (admission: AdmissionService, member: unknown, logger: Fas
   const options = { awaitsSync: true, onUnsynced: (message: string) => { logger.warn(message) } }
   const blocker = await admission.removeMember(id, 'requested by the application', REMOVAL_TIMEOUT_MS, options)
   if (blocker?.kind === 'refuse') throw new LockkeeperError(blocker.detail, { code: blocker.reason })
-  if (blocker !== undefined) throw new Problem(blocker.reason, blocker.detail)
+  throwIfBlocked(blocker)
 }
 
 async function pause (admission: AdmissionService, reason: unknown): Promise<void> {
   const text = new OptionReader({ reason }, ['reason']).optional('reason', value => note(asText(value)))
-  await pauseAdmission(admission, `application@${hostname()}`, text)
+  throwIfBlocked(await admission.setPause(createPause(`application@${hostname()}`, text)))
+}
+
+async function resume (admission: AdmissionService): Promise<void> {
+  throwIfBlocked(await admission.setPause(undefined))
 }
 
 /** A cached view may lack the member of which an event has just told the application. */
@@ -91,9 +94,8 @@ async function attempt<T> (operation: string, run: () => Promise<T>): Promise<T>
   try {
     return await run()
   } catch (error) {
-    if (!(error instanceof Problem)) throw nameOptionsInError(error)
+    if (!(error instanceof Problem)) throw error
     const hint = 'Try again once that is resolved'
-    const failure = new LockkeeperError(`cannot ${operation}: ${error.message}`, { code: error.reason, hint })
-    throw nameOptionsInError(failure)
+    throw new LockkeeperError(`cannot ${operation}: ${error.message}`, { code: error.reason, hint })
   }
 }

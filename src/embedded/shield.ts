@@ -6,7 +6,6 @@
  */
 import type { FastifyInstance, RouteHandlerMethod, RouteOptions, RouteShorthandOptions } from 'fastify'
 import { unsetSerializer } from '../plugins/problems.ts'
-import { nameOptions, nameOptionsInJson } from './option-names.ts'
 
 /** The routes are declared with these. */
 const SHORTHANDS = ['get', 'post', 'delete'] as const
@@ -50,9 +49,8 @@ function serializeResult (handler: RouteHandlerMethod): RouteHandlerMethod {
   return async function (request, reply) {
     unsetSerializer(reply)
     const result: unknown = await handler.call(this, request, reply)
-    if (result === undefined) return undefined
-    if (typeof result === 'string') return nameOptions(result)
+    if (result === undefined || typeof result === 'string') return result
     void reply.type('application/json')
-    return nameOptionsInJson(reply.serialize(result) as string)
+    return reply.serialize(result)
   }
 }

@@ -4,6 +4,7 @@ import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import fp from 'fastify-plugin'
 import { isTokenExhausted } from '../admission/rules/ownership.ts'
 import { unmapIPv4 } from '../lib/net.ts'
+import type { KeyAccess } from '../tokens/key-grant.ts'
 import { authenticateMember, isMemberToken, recognizeMember } from '../tokens/member-secret.ts'
 import type { Authentication, Confirmation, TokenInfo } from '../tokens/store.ts'
 import { parseToken } from '../tokens/token.ts'
@@ -105,16 +106,18 @@ export async function confirmCaller (request: FastifyRequest): Promise<Confirmat
 }
 
 /**
- * Reports whether the request's token still grants access to the CA keys. Call it just before sending them: the token
- * may have been revoked during the request, and an exhausted token is still accepted when its member rejoins.
+ * Reads the request's token again, for the rules in `key-grant.ts`. Call it just before sending the CA keys, because
+ * the token may have been revoked during the request. It never returns more access than the request arrived with.
  * @throws Problem (503) if the token store or etcd is unavailable
  */
-export async function isEntitledToCaKeys (request: FastifyRequest): Promise<boolean> {
+export async function readKeyAccess (request: FastifyRequest): Promise<KeyAccess> {
   const { tokens, admission: { views } } = request.server.joinServices
-  if (!requireToken(request).caKeys) return false
+  const presented = requireToken(request)
+  if (!presented.caKeys) return { token: presented, isExhausted: false }
   const caller = await tokens.authenticate(getBearerToken(request) ?? '')
   if (caller.kind === 'unavailable') throw new Problem('TokenStoreUnavailable', caller.message)
-  return caller.kind === 'known' && caller.token.caKeys && !isTokenExhausted(await requireView(views), caller.token)
+  if (caller.kind === 'unknown') return { token: undefined, isExhausted: false }
+  return { token: caller.token, isExhausted: isTokenExhausted(await requireView(views), caller.token) }
 }
 
 /**

@@ -4,7 +4,7 @@ import type { FastifyError, FastifyReply, FastifyRequest } from 'fastify'
 import fp from 'fastify-plugin'
 import { describeOutage } from '../admission/responses.ts'
 import type { JoinStatus, ViewSource } from '../admission/responses.ts'
-import type { ClusterView } from '../admission/rules/types.ts'
+import type { ClusterView, Refusal, Wait } from '../admission/rules/types.ts'
 import { buildProblemDetails, formatProblemText } from '../api/problem.ts'
 import type { EncodedJoinStatus, ProblemDetails } from '../api/schemas.ts'
 import { hexId, memberId } from '../lib/etcd.ts'
@@ -43,6 +43,11 @@ export class Problem extends Error {
     const { retryAfter }: Reason = REASONS[reason]
     this.fields = typeof retryAfter === 'number' ? { retryAfterSeconds: retryAfter, ...fields } : fields
   }
+}
+
+/** Sends the reason why an operation must wait or was refused, if there is one. */
+export function throwIfBlocked (blocker: Wait | Refusal | undefined): void {
+  if (blocker !== undefined) throw new Problem(blocker.reason, blocker.detail)
 }
 
 declare module 'fastify' {
@@ -108,9 +113,8 @@ export function sendProblem (request: FastifyRequest, reply: FastifyReply, probl
   if (reason === 'Unauthorized') void reply.header('www-authenticate', 'Bearer')
   const isText = isKubernetesClient(request)
   const body = isText ? formatProblemText(reason, message) : serializeProblem(problem)
-  const { embedding } = request.server.joinServices
   unsetSerializer(reply)
-  void reply.type(isText ? PLAIN_TEXT : PROBLEM_JSON).send(embedding?.nameOptions(body) ?? body)
+  void reply.type(isText ? PLAIN_TEXT : PROBLEM_JSON).send(body)
 }
 
 /** Drops the serializer that another application's hook may have set on a reply. Fastify applies it even to text. */

@@ -47,11 +47,8 @@ export interface Services {
   readonly metrics: MetricsRecorder
   /** Takes the place of `tokens`. It is called again while a request is held. */
   readonly authenticate?: ((request: FastifyRequest) => Promise<Authentication>) | undefined
-  /** Set in another application. */
-  readonly embedding?: {
-    /** Rewords a message, so that it names the plugin's options instead of the flags of `lockkeeper serve`. */
-    readonly nameOptions: (message: string) => string
-  }
+  /** True in another application. */
+  readonly isEmbedded?: boolean
 }
 
 /** What the routes of Lockkeeper's own server need in addition. */

@@ -100,8 +100,8 @@ t.test('with a cluster of one member', async t => {
     await app.register(joinApi, { etcd })
     await awaitReady(app)
     const { members, remove, pause, resume } = app.lockkeeper
-    await pause('an upgrade')
-    t.match((await app.inject(dryRun)).json(), { verdict: 'wait', reason: 'Paused', detail: /an upgrade/ })
+    await pause('moving etcd --data-dir')
+    t.match((await app.inject(dryRun)).json(), { verdict: 'wait', reason: 'Paused', detail: /moving etcd --data-dir/ })
     await resume()
     t.match((await app.inject(dryRun)).json(), { verdict: 'admit' })
     await t.rejects(remove('m1'), { code: 'LastVoter', message: /^cannot remove m1 .* last voter$/ })

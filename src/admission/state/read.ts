@@ -11,7 +11,7 @@ import {
   BLOCKED_PREFIX, decodeBlockedJoiner, MAX_BLOCKED_JOINERS, REPLACEMENTS_PREFIX, SUCCESSORS_PREFIX
 } from './joiner-reports.ts'
 import { isUnleased } from './lease.ts'
-import { PAUSE_KEY } from './pause.ts'
+import { DEFAULT_PAUSE_REASON, PAUSE_KEY } from './pause.ts'
 import { decodeQueueEntry, QUEUE_PREFIX } from './queue.ts'
 import { decodeJoinRecord, mergeRecords, RECORDS_PREFIX, sortByModRevision } from './records.ts'
 import { REPLICAS_PREFIX } from './replicas.ts'
@@ -32,7 +32,7 @@ const LEASED_PREFIXES = [
 
 // The join lock and the pause fail closed: they are in effect while their keys exist, even with malformed values.
 const MALFORMED_LOCK: LockValue = { node: 'an unknown joiner', peerAddress: '', replica: '?', since: '' }
-const MALFORMED_PAUSE: Pause = { user: 'an unknown client', reason: 'no reason given', since: '' }
+const MALFORMED_PAUSE: Pause = { user: 'an unknown client', reason: DEFAULT_PAUSE_REASON, since: '' }
 
 /** Returns the reads for `decodeState`. Join records are included only if they changed after `lastRevision`. */
 export function buildStateReads (lastRevision: bigint): ReadOp[] {

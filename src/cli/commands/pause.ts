@@ -1,7 +1,7 @@
 import { hostname } from 'node:os'
 import type { Command } from 'commander'
 import type { Pause } from '../../admission/rules/types.ts'
-import { setPause } from '../../admission/state/pause.ts'
+import { createPause, DEFAULT_PAUSE_REASON, setPause } from '../../admission/state/pause.ts'
 import { clusterOptions } from '../../config/options.ts'
 import { note } from '../../config/parse.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
@@ -19,12 +19,11 @@ export function pauseCommand (): Command {
     .description('Pauses admission on all servers until you run `lockkeeper resume`, for example during an ' +
       'upgrade or a backup. A join that is already in progress completes; all other joiners wait. ' +
       'Dead-member cleanup is suspended too.')
-    .option('--reason <text>', 'reason to show to waiting joiners', note, 'no reason given')
+    .option('--reason <text>', 'reason to show to waiting joiners', note, DEFAULT_PAUSE_REASON)
     .option('-y, --yes', 'skip the confirmation prompt')
     .action(async (flags: TargetedFlags & { readonly reason: string, readonly yes?: true }) => {
       await confirm('Pause admission of new members?', flags.yes === true)
-      const user = `${invokingUserName()}@${hostname()}`
-      await savePause(flags, { user, reason: flags.reason, since: new Date().toISOString() })
+      await savePause(flags, createPause(`${invokingUserName()}@${hostname()}`, flags.reason))
       process.stdout.write('admission paused; run `lockkeeper resume` to admit members again\n')
     })
   return withOptions(command, clusterOptions())
@@ -42,6 +41,6 @@ export function resumeCommand (): Command {
 }
 
 async function savePause ({ target }: TargetedFlags, pause: Pause | undefined): Promise<void> {
-  const result = await withClusterAccess(target, async ({ deps }) => setPause(withLongTimeouts(deps.store), pause))
-  if (!result.ok) throw new LockkeeperError(`cannot update the pause state in etcd: ${result.failure.message}`)
+  const blocker = await withClusterAccess(target, async ({ deps }) => setPause(withLongTimeouts(deps.store), pause))
+  if (blocker !== undefined) throw new LockkeeperError(`cannot update the pause state: ${blocker.detail}`)
 }
