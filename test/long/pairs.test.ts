@@ -22,6 +22,8 @@ import { REPO_ROOT } from '../support/executable.ts'
 import { temporaryDirectory } from '../support/server.ts'
 
 const LOG_DIR = join(REPO_ROOT, 'coverage', 'pairs')
+/** More would mean that the table has silently stopped testing something. */
+const INAPPLICABLE_CELL_COUNT = 4
 const selection = (process.env['TEST_SELECTION'] ?? 'all/all').split(' ').map(cell => cell.split('/'))
 for (const [state = '', operation = 'all'] of selection) {
   requireName(state, STATES)
@@ -34,11 +36,13 @@ mkdirSync(LOG_DIR, { recursive: true })
 // A cell spends most of its time waiting.
 t.jobs = Number(process.env['PAIRS_JOBS'] ?? 2 * availableParallelism())
 
+const cells: Array<Promise<unknown>> = []
+const skipped: string[] = []
 for (const [stateName, state] of Object.entries<State>(STATES)) {
   let snapshot: Promise<Snapshot> | undefined
   for (const [operationName, operation] of Object.entries(OPERATIONS)) {
     if (!isSelected(stateName, operationName)) continue
-    void t.test(`${stateName}/${operationName}`, async t => {
+    cells.push(t.test(`${stateName}/${operationName}`, async t => {
       snapshot ??= withOperator(stateName, async operator => {
         await prepare(operator, state)
         mkdirSync(join(snapshotsDir, stateName))
@@ -47,11 +51,23 @@ for (const [stateName, state] of Object.entries<State>(STATES)) {
       const prepared = await snapshot
       const name = `${stateName}.${operationName}`
       const reason = await withOperator(name, async operator => runCell(operator, prepared, operation))
-      if (reason === undefined) t.pass('the audit finds every promise kept')
-      else t.comment(`does not apply: ${reason}`)
-    })
+      if (reason === undefined) {
+        t.pass('the audit finds every promise kept')
+        return
+      }
+      skipped.push(t.name)
+      t.plan(0, `does not apply: ${reason}`)
+    }))
   }
 }
+
+void t.test('only the known number of cells do not apply', async t => {
+  await Promise.all(cells)
+  const isWholeTable = cells.length === Object.keys(STATES).length * Object.keys(OPERATIONS).length
+  const names = `skipped: ${skipped.join(', ')}`
+  if (isWholeTable) t.equal(skipped.length, INAPPLICABLE_CELL_COUNT, names)
+  else t.ok(skipped.length <= INAPPLICABLE_CELL_COUNT, names)
+})
 
 function requireName (name: string, table: object): void {
   const names = [...Object.keys(table), 'all']
