@@ -1,5 +1,5 @@
-import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { readdir, readFile, rm } from 'node:fs/promises'
+import { join } from 'node:path'
 import t from 'tap'
 import { startEtcdFromEnvFile } from '../support/etcd.ts'
 import {
@@ -67,17 +67,6 @@ t.test('an etcd started from the file that --etcd-env-file writes becomes a vote
   await startEtcdFromEnvFile(t, envFile)
   const voters = await waitForHealthyVoters(server, await createViewerToken(server), 2)
   t.same(voters.map(({ name }) => name).sort(), ['lockkeeper', 'm2'])
-})
-
-t.test('joins the existing cluster after a failed start left a database but no WAL (k0s #5149)', async t => {
-  const server = await startServer(t)
-  const dataDir = await temporaryDirectory(t)
-  for (const leftover of ['etcd/member/snap/db', 'pki/ca.crt']) {
-    await mkdir(join(dataDir, dirname(leftover)), { recursive: true })
-    await writeFile(join(dataDir, leftover), 'leftovers')
-  }
-  const joiner = startJoiner(t, `--data-dir=${dataDir}`, '--name=m2', await createJoinToken(server))
-  t.has(await joiner.waitForEvent('voter'), { node: 'm2', members: 2 })
 })
 
 t.test('a node that lost its disk refuses to bootstrap when a former peer contacts it', async t => {

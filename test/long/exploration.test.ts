@@ -1,4 +1,4 @@
-/** Runs the simulation and the explorers in full. `npm test` runs a fixed sample of each. */
+/** Runs the simulation and the explorers in full. `npm run test:all` runs a fixed sample of each. */
 import t from 'tap'
 
 const env = { ...process.env, TEST_EXPLORATION: 'full' }

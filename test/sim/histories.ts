@@ -7,7 +7,7 @@ import { faultyLearner, joiner, reboot } from './directed.ts'
 import type { TimedFault } from './faults.ts'
 import type { Scenario } from './scenario.ts'
 
-/** How many seeds `npm test` runs for each history. */
+/** How many seeds `npm run test:all` runs for each history. */
 export const SEEDS_PER_HISTORY = 15
 
 const QUIET: Omit<Scenario, 'seed'> = {

@@ -15,12 +15,12 @@ import t from 'tap'
 const TEST_DIR = join(import.meta.dirname, '..')
 
 /**
- * Runs one share of the files in test/unit, test/sim and test/explorer, one file at a time.
+ * Runs one share of the files in test/unit, one file at a time.
  * @param shard counts from 1
  */
 export async function runShard (shard: number, shardCount: number): Promise<void> {
-  const files = ['unit', 'sim', 'explorer']
-    .flatMap(dir => readdirSync(join(TEST_DIR, dir), { recursive: true }).map(name => join(dir, String(name))))
+  const files = readdirSync(join(TEST_DIR, 'unit'), { recursive: true })
+    .map(name => join('unit', String(name)))
     .filter(file => file.endsWith('.test.ts'))
   let isComplete = false
   // tap ends a root test that has a teardown as soon as it is idle, and reports the tests so far as a success.

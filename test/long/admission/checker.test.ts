@@ -15,7 +15,7 @@ for (const [bug, mutations] of Object.entries(BUGS)) {
   t.test(`detects ${bug}`, async t => {
     const mutantPath = await buildSimulation('mutant', mutations)
     const filter = DETECTING_SCENARIOS[bug] ?? []
-    // A history must detect its bug in the seeds that `npm test` runs.
+    // A history must detect its bug in the seeds that `npm run test:all` runs.
     const count = filter.includes('--history') ? SEEDS_PER_HISTORY : MAX_SEEDS
     const output = await simulate(mutantPath, '--seeds', String(count), '--fail-fast', ...filter)
     const seed = /--seed (\d+)/.exec(output)?.[1]
