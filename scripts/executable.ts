@@ -41,7 +41,7 @@ const SEA_CONFIG = {
 
 /** The short commands that scripts run most often. Without bytecode, they spend a quarter of their time compiling. */
 const PRECOMPILED = [
-  'main.ts', 'current-pod.ts', 'target.ts', 'commands/status.ts', 'commands/member.ts', 'commands/token.ts'
+  'main.ts', 'environment.ts', 'target.ts', 'commands/status.ts', 'commands/member.ts', 'commands/token.ts'
 ].map(file => `src/cli/${file}`)
 /** Only a Node of the same architecture can produce the bytecode, and releases are built on this one. */
 const PRECOMPILED_ARCHITECTURE = 'x64'

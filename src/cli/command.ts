@@ -14,7 +14,7 @@ export interface CommandTraits {
   readonly redactsStdout?: true
   /** Leaves --config and --k0s to the command, which merges them with the options of an installed node. */
   readonly resolvesOptions?: true
-  /** Leaves it to the command to notice that a pod's volume is a copy, with the credentials of another member. */
+  /** Leaves it to the command to notice that the node's volume is a copy, with the credentials of another member. */
   readonly checksVolume?: true
 }
 

@@ -38,8 +38,8 @@ async function prepare (command: Command): Promise<void> {
   const { redactsStdout, checksVolume, resolvesOptions, dropPrivileges } = command.traits
   if (redactsStdout) redactStream(process.stdout)
   if (!checksVolume) {
-    const { checkPodVolume } = await import('./current-pod.ts')
-    await checkPodVolume()
+    const { environment } = await import('./environment.ts')
+    await environment.requireOwnData()
   }
   const requireRealRun = addDryRunRefusal(command)
   applySwitchVariables(command, process.env)

@@ -6,20 +6,19 @@ import type { MemberDir } from '../member/state/directory.ts'
 import { serverMemberDir } from '../member/state/discovery.ts'
 import { isRunByProgram } from '../member/state/program-marker.ts'
 import type { Restarter } from '../plan/restarter.ts'
-import { podPlatform } from '../platforms/kubernetes/platform.ts'
 import { libraryCommandPlatform } from '../platforms/library/command-platform.ts'
 import { processPlatform, START_SERVE } from '../platforms/process/platform.ts'
 import { isServiceDir, SYSTEMD_REMEDIES, systemdPlatform } from '../platforms/systemd/platform.ts'
 import type { ServiceFacts } from '../platforms/systemd/platform.ts'
 import { isInstalled } from '../platforms/systemd/units.ts'
-import { currentPod } from './current-pod.ts'
+import { environment } from './environment.ts'
 
 /**
  * Returns the platform that runs the member in a directory, for a command that does not run the member itself.
  * @param services what systemd has said, if the command has asked it
  */
 export function choosePlatform (memberDir: MemberDir, services?: ServiceFacts): Platform {
-  if (currentPod !== undefined) return podPlatform(memberDir, currentPod)
+  if (environment.openPlatform !== undefined) return environment.openPlatform(memberDir)
   if (isServiceDir(memberDir)) return systemdPlatform(memberDir, services)
   if (isRunByProgram(memberDir)) return libraryCommandPlatform(memberDir)
   return processPlatform(memberDir, isNodeMemberDir(memberDir) ? 'run' : 'join')

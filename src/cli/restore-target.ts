@@ -14,9 +14,6 @@ import { findPathOwner } from '../lib/path-owner.ts'
 import { dropPrivilegesFor, isRoot } from '../lib/privileges.ts'
 import { ignoreInaccessible, serverMemberDir } from '../member/state/discovery.ts'
 import { readMemberInventory } from '../member/state/inventory.ts'
-import type { Pod } from '../platforms/kubernetes/pod.ts'
-import { openPodHost } from '../platforms/kubernetes/restore.ts'
-import { podVolumeDir } from '../platforms/kubernetes/volume.ts'
 import { processPlatform } from '../platforms/process/platform.ts'
 import { RUN_LOCK } from '../platforms/process/suspension.ts'
 import { openSystemdHost } from '../platforms/systemd/restore.ts'
@@ -29,7 +26,7 @@ import { serverFilePath } from '../server/server-file.ts'
 import { formatRunCommand, listRunOptions } from './commands/init.ts'
 import { parseMemberConfig, readMemberServerOptions } from './commands/install.ts'
 import { applyConfigFile, applyConfigSwitches } from './config-file.ts'
-import { currentPod } from './current-pod.ts'
+import { environment } from './environment.ts'
 import type { InstallerScope } from './installer.ts'
 import { withOptions } from './options.ts'
 
@@ -66,7 +63,7 @@ export interface RestoreTarget {
   readonly openedFile?: FileHandle | undefined
 }
 
-/** What decides between the services and `lockkeeper run`, outside a pod. */
+/** What decides between the services and `lockkeeper run`, on a host. */
 export interface HostFacts {
   readonly isSystemdDeclined: boolean
   /** True if the directory that `run` would use has its node. */
@@ -91,7 +88,9 @@ export function decideHostPlatform (facts: HostFacts): 'systemd' | 'process' | '
  * @throws UsageError if an option does not apply there, or either platform could be meant
  */
 export async function chooseRestoreTarget (request: TargetRequest): Promise<RestoreTarget> {
-  if (currentPod !== undefined) return podTarget(request, currentPod)
+  const hostOption = request.flags.binDir === undefined ? findRunOption(request) : '--bin-dir'
+  const fixed = await environment.prepareRestore?.(hostOption)
+  if (fixed !== undefined) return { scope: { needsSystemd: false, lockDir: fixed.lockDir }, openHost: fixed.openHost }
   const { run } = request
   const { dataDir: nodeDir } = run.opts<RunFlags>()
   const facts = await gatherHostFacts(request.flags, nodeDir)
@@ -138,12 +137,6 @@ function findRunOption ({ flags, etcdFlags }: TargetRequest): string | undefined
   if (flags.config !== undefined) return '--config'
   if (flags.listen !== undefined) return '--listen'
   return etcdFlags[0]
-}
-
-function podTarget (request: TargetRequest, pod: Pod): RestoreTarget {
-  const option = request.flags.binDir === undefined ? findRunOption(request) : '--bin-dir'
-  if (option !== undefined) throw new UsageError(`cannot use ${option} in a pod: the chart configures the node`)
-  return { scope: { needsSystemd: false, lockDir: podVolumeDir() }, openHost: async () => openPodHost(pod) }
 }
 
 function systemdTarget (request: TargetRequest, { isDefaultDir }: HostFacts): RestoreTarget {

@@ -32,7 +32,7 @@ import { encodeJoinToken } from '../tokens/join-token.ts'
 import { createClusterPki } from '../trust/pki-dir.ts'
 import type { Rotation } from '../trust/rotation-record.ts'
 import { confirm } from './confirm.ts'
-import { currentPod } from './current-pod.ts'
+import { environment } from './environment.ts'
 import { runInstaller } from './installer.ts'
 import type { InstallerFlags } from './installer.ts'
 import { readJoinToken } from './operands.ts'
@@ -62,12 +62,10 @@ interface RotatingNode extends FinishingNode {
 
 /** @throws UsageError unless this host has a member whose CAs are Lockkeeper's to rotate */
 async function openNode ({ dataDir }: NodeFlags, { keepsRoot = false } = {}): Promise<RotatingNode> {
-  const refuse = (cause: string, hint: string): UsageError =>
+  const refuse = (cause: string, hint: string | undefined): UsageError =>
     new UsageError(`cannot rotate the CAs: ${cause}`, { code: 'NotStandalone', hint })
-  if (currentPod !== undefined) {
-    throw refuse('a pod shares them with the Secrets of its release, whose operator must replace them',
-      'Use `lockkeeper restore --new-ca`, which takes an outage')
-  }
+  const { rotationBlocker } = environment
+  if (rotationBlocker !== undefined) throw refuse(rotationBlocker.summary, rotationBlocker.hint)
   const { node, asOwner, dataDir: serverDir } = await resolveTarget({ dataDir }, { keepsRoot })
   if (node?.standalone === false) {
     throw refuse('another tool runs this cluster, and owns them', 'Rotate them with that tool')

@@ -24,7 +24,7 @@ import { readRosterIdentity } from '../server/roster.ts'
 import { asServerOwner, serverFilePath } from '../server/server-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { hasCaKeys } from '../trust/member-paths.ts'
-import { currentPod } from './current-pod.ts'
+import { environment } from './environment.ts'
 import { loadMemberNode, loadServerNode, readUsableServer } from './node.ts'
 import type { LocalNode } from './node.ts'
 import { printWarning } from './output/warnings.ts'
@@ -139,8 +139,8 @@ async function awaitFirstStart (dataDir: string): Promise<void> {
 
 async function inspectServer (dataDir: string, { memberDir }: ServerFile): Promise<ServerFacts> {
   return {
-    // A pod deletes the state file of a former server.
-    status: currentPod === undefined ? await readStatus('server', dataDir) : 'running',
+    // A fixed node deletes the state file of a former server.
+    status: environment.hasFixedNode ? 'running' : await readStatus('server', dataDir),
     isAttached: memberDir === undefined,
     clusterId: (await asServerOwner(dataDir, async () => readRosterIdentity(dataDir))).clusterId
   }

@@ -137,7 +137,7 @@ async function checkView (
   const findings = [
     ...await checkFormerControllers(startRecord, cluster.views, peerHttp),
     ...await checkReachability(view),
-    ...diagnoseCluster(view, cluster.policy(), { slowdowns, adviseOnAbsence: platform?.adviseOnAbsence }),
+    ...diagnoseCluster(view, cluster.policy(), { slowdowns, adviseOnAbsence: platform?.orchestrator?.adviseOnAbsence }),
     ...accessFindings.flat(),
     ...await checkEqualAccess(cluster, view),
     ...reliesOnOtherServer ? diagnoseMissingServer(view) : [],
@@ -146,7 +146,7 @@ async function checkView (
   ]
   // Moving a member may delete its volume, which could have the only good data while anything else is wrong.
   if (findings.some(({ severity }) => severity === 'error')) return findings
-  const placement = await platform?.checkPlacement?.(view) ?? []
+  const placement = await platform?.orchestrator?.checkPlacement(view) ?? []
   return [...findings, ...placement.map(({ code, message, remediation }) => createFinding(code, message, remediation))]
 }
 

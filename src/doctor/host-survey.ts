@@ -88,7 +88,7 @@ export async function readDescriptors (pid: string): Promise<FileDescriptors | u
 export async function checkEtcdutl ({ node }: DoctorContext, platform: Platform | undefined): Promise<Finding[]> {
   if (platform === undefined || node?.standalone !== true) return []
   try {
-    const etcd = await platform.readInstalledEtcd?.() ?? (await selectBinary(undefined)).path
+    const etcd = await platform.services?.readEtcdPath() ?? (await selectBinary(undefined)).path
     if (await findEtcdutl(etcd) !== undefined) return []
     return [createFinding(
       'EtcdutlMissing',

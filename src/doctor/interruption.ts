@@ -43,10 +43,10 @@ export function diagnoseInterruption (facts: InterruptionFacts, remedies: Remedi
 
 /** Gathers the facts for {@link diagnoseInterruption}. Returns undefined while a restore is still running. */
 export async function surveyInterruption (
-  { memberDir, findMissingService }: Pick<Platform, 'memberDir' | 'findMissingService'>
+  { memberDir, services }: Pick<Platform, 'memberDir' | 'services'>
 ): Promise<InterruptionFacts | undefined> {
   if (await isRestoreRunning(memberDir)) return undefined
-  const facts = { missingService: await findMissingService?.(), memberId: await readMoveAsideId(memberDir) }
+  const facts = { missingService: await services?.findMissing(), memberId: await readMoveAsideId(memberDir) }
   if (await isHalfApplied(memberDir)) return { ...facts, restore: 'half-applied' }
   return { ...facts, restore: await findUnfinishedRestore(memberDir) === undefined ? 'none' : 'unfinished' }
 }

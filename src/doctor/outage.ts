@@ -16,8 +16,6 @@ import { isEstablished, readMemberFile, readMoveAsideId } from '../member/state/
 import type { AdmittedMember } from '../member/state/member-file.ts'
 import { hasWal } from '../member/storage/data-dir.ts'
 import { EtcdDataError } from '../member/storage/data-file.ts'
-import { explainOtherData, explainUnwritableVolume } from '../platforms/kubernetes/other-data.ts'
-import type { Pod } from '../platforms/kubernetes/pod.ts'
 import { createFinding, unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { readLocalMember } from './context.ts'
@@ -136,12 +134,4 @@ export async function diagnoseMissingMember (platform: Platform): Promise<Findin
   return createFinding('MemberMissing',
     `The member in ${memberDir.path} has not joined yet, has left, or has lost its data.`,
     `${hint}. If the cluster has permanently lost its quorum, ${remedies.recoverQuorum}.`)
-}
-
-/** Reports a pod that runs no member, because the data on its volume is not its own, or it cannot write there. */
-export async function diagnoseVolume (pod: Pod, memberDir: MemberDir): Promise<Finding | undefined> {
-  const found = await explainOtherData(pod, memberDir)
-  if (found !== undefined) return createFinding('ForeignData', `${found.message}.`, `${found.remediation}.`)
-  const denial = await explainUnwritableVolume(pod, memberDir)
-  return denial && createFinding('VolumeNotWritable', `${denial.message}.`, `${denial.remediation}.`)
 }

@@ -1,6 +1,6 @@
 /**
- * The system that runs a member: systemd, a plain process or a pod. `cli/platform.ts` chooses one and passes it down,
- * so no other module asks where it runs.
+ * The system that runs a member: systemd, a plain process, a program or an orchestrator. `cli/platform.ts` chooses one
+ * and passes it down, so no other module asks where it runs.
  */
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { UnratedFinding } from '../status/findings.ts'
@@ -13,40 +13,14 @@ import type { AdmittedMember } from './state/member-file.ts'
 export interface Platform {
   readonly memberDir: MemberDir
   readonly remedies: Remedies
-  /**
-   * True if the platform runs at most one process under the member's name, as a StatefulSet does. Any address of this
-   * process is then the member's own. Elsewhere, this host may be a clone.
-   */
-  readonly hasStableIdentity: boolean
-  /** The names under which the platform lets clients reach any member. Its certificate always has them. */
-  readonly serviceNames: readonly string[]
-  /**
-   * True if the member's own etcd flags are declared elsewhere, as in a pod's template, and are rolled back there. A
-   * fallback then undoes only the cluster settings. Earlier flags could open what the declaration has since closed.
-   */
-  readonly hasDeclaredFlags: boolean
   /** True if a program runs the member through `lockkeeper/client`. Only its directory can show that to a command. */
   readonly isProgram?: boolean
+  /** Set if the installer has set the member up. */
+  readonly services?: InstalledServices
+  /** Set if an orchestrator runs all members of the cluster. */
+  readonly orchestrator?: Orchestrator
   /** Reports how etcd's last start went, for `doctor`. */
   readLastStart: () => Promise<LastStart>
-  /**
-   * Keeps the platform from restarting a member that has left. Only one that would has this. Never rejects.
-   * @returns a sentence on the outcome, if there was anything to do
-   */
-  retire?: () => Promise<string | undefined>
-  /** For `doctor`. Only a platform that installs services has this. */
-  findMissingService?: () => Promise<MissingService | undefined>
-  /** For `doctor`. Returns the path of the etcd that the services run. Only a platform that installs them has this. */
-  readInstalledEtcd?: () => Promise<string | undefined>
-  /** For `doctor`. Only a platform that schedules its members has this. Never rejects. */
-  checkPlacement?: (view: ClusterView) => Promise<UnratedFinding[]>
-  /** Only a platform whose members are not hosts has this. */
-  readonly adviseOnAbsence?: AbsenceAdvisor
-  /**
-   * Records that an operator has chosen this member's cluster over another, before that one's members are stopped.
-   * @param issue signs the notice against the other cluster, for a time in milliseconds since the epoch
-   */
-  recordChoice?: (clusterId: string, issue: (atMs: number) => FenceNotice) => Promise<RecordedChoice>
   /**
    * Stops the cluster that superseded a fenced member's own, and lets that member start again. Idempotent.
    * @returns sentences on the outcome, or undefined if the member was not fenced
@@ -55,14 +29,45 @@ export interface Platform {
   unfence: (member: AdmittedMember, request: UnfenceRequest) => Promise<string | undefined>
 }
 
+export interface InstalledServices {
+  /**
+   * Keeps the services from restarting a member that has left. Never rejects.
+   * @returns a sentence on the outcome, if there was anything to do
+   */
+  retire: () => Promise<string | undefined>
+  findMissing: () => Promise<MissingService | undefined>
+  /** Returns the path of the etcd that the services run. */
+  readEtcdPath: () => Promise<string | undefined>
+}
+
+/**
+ * A system that runs every member of a cluster from one declaration.
+ *
+ * It runs at most one process under a member's name, so any address of this process is the member's own. Elsewhere,
+ * this host may be a clone. It also declares the member's own etcd flags, and rolls them back. So a fallback undoes
+ * only the cluster settings: earlier flags could open what the declaration has since closed.
+ */
+export interface Orchestrator {
+  /** The names under which it lets clients reach any member. Each member's certificate has them. */
+  readonly serviceNames: readonly string[]
+  /** Reports voters that would fail together, for `doctor`. Never rejects. */
+  checkPlacement: (view: ClusterView) => Promise<UnratedFinding[]>
+  readonly adviseOnAbsence: AbsenceAdvisor
+  /**
+   * Records that an operator has chosen this member's cluster over another, before that one's members are stopped.
+   * @param issue signs the notice against the other cluster, for a time in milliseconds since the epoch
+   */
+  recordChoice: (clusterId: string, issue: (atMs: number) => FenceNotice) => Promise<RecordedChoice>
+}
+
 /** A service that the member needs, and that the installer has not set up. `sync` may also have been stopped. */
 export type MissingService = 'member' | 'server' | 'sync'
 
 export interface RecordedChoice {
   /** The time of the notice, in milliseconds since the epoch. */
   readonly atMs: number
-  /** The peer URLs of all pods. The other cluster has no members elsewhere. */
-  readonly podUrls: readonly string[]
+  /** The peer URLs of all nodes that the orchestrator runs. The other cluster has no members elsewhere. */
+  readonly peerUrls: readonly string[]
 }
 
 export interface LastStart {

@@ -38,12 +38,12 @@ function search (world: World, rules: Rules, from: NodeWithMember, target: Order
   const { clusterId, signers } = target
   const isVerified = ({ isRunning, member }: NodeWithMember): boolean =>
     isRunning && canConnect(from.member.trust, member.trust)
-  const podUrls = world.platform === 'pods' ? world.nodes.map(({ name }) => toUrl(name)) : []
+  const nodeUrls = world.platform === 'pods' ? world.nodes.map(({ name }) => toUrl(name)) : []
   const memberLists: string[][] = []
   const stoppedUrls: string[] = []
   const rejecting: NodeWithMember[] = []
   const reassignedUrls = [toUrl(from.name)]
-  const urls = new Set([...target.peerUrls, ...podUrls])
+  const urls = new Set([...target.peerUrls, ...nodeUrls])
   // Iterating over a set also visits what is added to it.
   for (const url of urls) {
     const node = listReachable(world, from).find(({ name }) => toUrl(name) === url)
@@ -64,7 +64,7 @@ function search (world: World, rules: Rules, from: NodeWithMember, target: Order
     isMajority(listPeers(world, node).filter(({ name, isRunning }) => isRunning && !stoppedUrls.includes(toUrl(name))))
   const runningUrls = rejecting.filter(isVerified).map(({ name }) => toUrl(name))
   const claimingUrls = rejecting.filter(keepsQuorum).map(({ name }) => toUrl(name))
-  const facts = { memberLists, podUrls, stoppedUrls, reassignedUrls, runningUrls, servingUrls: [], claimingUrls }
+  const facts = { memberLists, nodeUrls, stoppedUrls, reassignedUrls, runningUrls, servingUrls: [], claimingUrls }
   const isRejected = rejecting.length > 0 && stoppedUrls.length === 0
   return { clusterId, peerUrls: [...urls], signers, verdict: rules.judgeStop(facts, isAssumedLost), isRejected }
 }

@@ -104,7 +104,9 @@ function listFilesMatching (pattern: RegExp, allowedPrefixes: readonly string[])
 }
 
 t.test('only the CLI asks where it runs, and only once', async t => {
-  t.same(listFilesMatching(/\bfindPod\(/, []), ['src/cli/current-pod.ts'])
+  const pods = 'src/platforms/kubernetes/'
+  const podImports = imports.filter(({ from, to }) => to.startsWith(pods) && !from.startsWith(pods))
+  t.same(podImports.map(({ from }) => from), ['src/cli/environment.ts'])
   t.same(listFilesMatching(/\bisServiceDir\(/, []), ['src/cli/platform.ts'])
 })
 

@@ -7,7 +7,7 @@ import { runClusterChecks } from '../../doctor/cluster-survey.ts'
 import { addK0sFinding, omitExplainedExit } from '../../doctor/consequences.ts'
 import type { Report } from '../../doctor/context.ts'
 import { runHostChecks } from '../../doctor/host-survey.ts'
-import { diagnoseMissingMember, diagnoseVolume } from '../../doctor/outage.ts'
+import { diagnoseMissingMember } from '../../doctor/outage.ts'
 import { diagnoseK0s, diagnoseLastStart } from '../../guard/diagnosis.ts'
 import { checkK0sToken } from '../../guard/ignored-token.ts'
 import { formatProtection } from '../../k0s/protection.ts'
@@ -23,7 +23,7 @@ import type { Finding } from '../../status/findings.ts'
 import { readView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
-import { currentPod } from '../current-pod.ts'
+import { environment } from '../environment.ts'
 import { describeError, fileErrorRemediation } from '../errors.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
@@ -94,14 +94,13 @@ async function diagnose (flags: DoctorFlags): Promise<Report> {
   // Any other finding would be a consequence, and its remedy could mislead.
   if (refusal !== undefined) return { findings: [refusal] }
   const target = await resolveTarget(flags)
-  const pod = isLocal ? currentPod : undefined
-  const volumeFinding = pod && await diagnoseVolume(pod, serverMemberDir(flags.dataDir))
-  if (volumeFinding !== undefined) return { findings: [volumeFinding] }
+  const storageFinding = isLocal ? await environment.diagnoseStorage(serverMemberDir(flags.dataDir)) : undefined
+  if (storageFinding !== undefined) return { findings: [storageFinding] }
   const node = isLocal ? target.node : undefined
   const memberDir = node?.memberDir
   if (node === undefined && isLocal) {
-    // An empty pod reserves nothing until a cluster has agreed to take it.
-    const emptyDir = pod === undefined ? target.reservedDir : serverMemberDir(flags.dataDir)
+    // An empty fixed node reserves nothing until a cluster has agreed to take it.
+    const emptyDir = environment.hasFixedNode ? serverMemberDir(flags.dataDir) : target.reservedDir
     if (emptyDir !== undefined) return { findings: [await diagnoseMissingMember(choosePlatform(emptyDir))] }
   }
   const platform = memberDir === undefined ? undefined : choosePlatform(memberDir, serviceFacts)

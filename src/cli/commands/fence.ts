@@ -113,22 +113,22 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
   await options.confirm(`Stop cluster ${clusterId} (${location})? Its data is kept, but not merged.`)
   await requireWritable(cluster)
 
-  const { remedies, recordChoice } = choosePlatform(memberDir)
+  const { remedies, orchestrator } = choosePlatform(memberDir)
   // Its members obey different keys if it was in a rotation of its CAs.
   const caKeys = [...otherCaKey === undefined ? [] : [otherCaKey], ...listSigners(ca).map(({ key }) => key)]
   const successor = { ...member, caKey: ca.key }
   // Keep the earlier notices that other keys signed: some members may obey only those.
   const kept = previous.filter(notice => !caKeys.some(key => isAuthenticNotice(notice, key)))
-  const choice = await recordChoice?.(member.clusterId, atMs => {
+  const choice = await orchestrator?.recordChoice(member.clusterId, atMs => {
     return kept[0] ?? prepareOrder({ clusterId, caKey: otherCaKey ?? ca.key }, successor, atMs).notice
   })
-  // Pods reuse the time in the claim. Hosts sign with the current time, so that no service record refutes the notice.
+  // An orchestrator has recorded a time. Hosts sign with the current one, so that no service record refutes the notice.
   const signNow = (): PreparedOrder[] => prepareOrders(clusterId, caKeys, successor, choice?.atMs ?? Date.now())
   const result = await stopCluster({
     clusterId,
     ...addresses,
     member,
-    podUrls: choice?.podUrls,
+    nodeUrls: choice?.peerUrls,
     isAssumedLost,
     async prepareOrders () {
       await requireWritable(cluster)

@@ -14,7 +14,7 @@ import { serverMemberDir } from '../../member/state/discovery.ts'
 import { readMemberFile } from '../../member/state/member-file.ts'
 import { processPlatform } from '../../platforms/process/platform.ts'
 import { ActionCommand } from '../command.ts'
-import { currentPod } from '../current-pod.ts'
+import { environment } from '../environment.ts'
 import { listTrailingArgs, parseOperands } from '../operands.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
@@ -54,10 +54,8 @@ Examples:
 `)
   return withOptions(command, [jsonOption(), ...initOptions()]).action(async (flags: InitFlags & JsonFlag) => {
     const { etcdFlags } = parseOperands(command)
-    if (currentPod !== undefined) {
-      throw new UsageError('cannot run `init` in a pod of the Helm chart: the pods create their cluster by themselves',
-        { hint: 'If they have not, their events say why' })
-    }
+    const { bootstrapBlocker: blocker } = environment
+    if (blocker !== undefined) throw new UsageError(`cannot run \`init\`: ${blocker.summary}`, { hint: blocker.hint })
     const { remedies } = processPlatform(serverMemberDir(flags.dataDir), 'run', listRunOptions(command))
     // After a power failure, `run` would take an empty file for the defaults, and not find the cluster.
     const { config } = command.opts<{ config?: string }>()

@@ -1,9 +1,6 @@
 import type { Command } from 'commander'
-import { UsageError } from '../../lib/errors.ts'
-import { keepMember } from '../../platforms/kubernetes/imports.ts'
-import { podMemberDir } from '../../platforms/kubernetes/volume.ts'
 import { ActionCommand } from '../command.ts'
-import { currentPod } from '../current-pod.ts'
+import { environment } from '../environment.ts'
 
 /** Creates the `member keep` subcommand. */
 export function keepCommand (): Command {
@@ -12,9 +9,6 @@ export function keepCommand (): Command {
     .description('Lets a pod that waits with ImportOutdated start its member again. The data of the other chart is ' +
       'neither imported nor deleted. Run it in every pod that waits.')
     .action(async () => {
-      if (currentPod === undefined) throw new UsageError('cannot keep a member here: only a pod imports data')
-      const wasOutdated = await keepMember(podMemberDir())
-      const outcome = wasOutdated ? 'keeps its member, and no longer waits for an import' : 'has no outdated import'
-      process.stdout.write(`${currentPod.name} ${outcome}.\n`)
+      process.stdout.write(`${await environment.keepMember()}\n`)
     })
 }

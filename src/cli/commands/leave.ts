@@ -10,7 +10,6 @@ import { leaveCluster, leaveError } from '../../member/leave/leave.ts'
 import { asMemberOwner } from '../../member/state/member-file.ts'
 import { SERVICES } from '../../platforms/systemd/units.ts'
 import { ActionCommand } from '../command.ts'
-import { currentPod } from '../current-pod.ts'
 import { selectMemberDir } from '../member-dir.ts'
 import { withOptions } from '../options.ts'
 import { printWait, printWarning } from '../output/warnings.ts'
@@ -38,7 +37,7 @@ export function leaveCommand (): Command {
 async function leave (flags: LeaveFlags): Promise<void> {
   const memberDir = await selectMemberDir(flags, { keepsRoot: true })
   const platform = choosePlatform(memberDir)
-  if (platform.retire === undefined) dropPrivilegesFor(memberDir.stateFile)
+  if (platform.services === undefined) dropPrivilegesFor(memberDir.stateFile)
   const options = { timeoutMs: flags.timeout, onWait: printWait, onUnsynced: printWarning }
   const result = await asMemberOwner(memberDir, async () => leaveCluster(platform, options))
   switch (result.kind) {
@@ -46,10 +45,10 @@ async function leave (flags: LeaveFlags): Promise<void> {
       const outcome = result.alreadyLeft ? 'already left the cluster' : 'left the cluster'
       process.stdout.write(`${sanitize(`${result.member.node} ${outcome}; its data remains in ${memberDir.path}`)}\n`)
       process.stdout.write(`${sanitize(describeRemovedUrls(result.clientUrls))}\n`)
-      const retired = await platform.retire?.()
+      const retired = await platform.services?.retire()
       if (retired !== undefined) process.stdout.write(`${sanitize(retired)}\n`)
-      // A pod rejoins by itself, and its release keeps the CA keys in a Secret.
-      if (currentPod !== undefined) return
+      // An orchestrator lets its member rejoin, and has its own copy of the CA keys.
+      if (platform.orchestrator !== undefined) return
       for (const line of await eraseKeysAfterLeaving(memberDir, [SERVICES.server.dataDir])) {
         process.stdout.write(`${sanitize(line)}\n`)
       }

@@ -14,7 +14,7 @@ import { checkListenAddress } from '../../server/address.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { ActionCommand } from '../command.ts'
 import { setOptionIfUnset } from '../config-file.ts'
-import { currentPod } from '../current-pod.ts'
+import { environment } from '../environment.ts'
 import { parseOperands, readJoinToken } from '../operands.ts'
 import { withOptions } from '../options.ts'
 import { buildBanner } from '../output/banner.ts'
@@ -63,14 +63,13 @@ async function runOnPlatform (flags: RunFlags, signal: AbortSignal): Promise<voi
   const { createLogger } = await import('../../lib/logger.ts')
   const logger = createLogger(flags.logLevel, flags.logFormat)
   onInterrupt(name => { logger.info({ event: 'stopping', signal: name }, 'shutting down') }, { once: true })
-  if (flags.bootstrapExpect !== undefined && (flags.dev === true || currentPod !== undefined)) {
-    const place = flags.dev === true ? 'with --dev' : 'in a pod of the Helm chart'
-    throw new UsageError(`cannot use --bootstrap-expect ${place}, which creates its cluster by itself`)
+  const { bootstrapBlocker, runNode = runProcess } = environment
+  if (flags.bootstrapExpect !== undefined) {
+    const blocker = flags.dev === true ? '--dev creates its cluster by itself' : bootstrapBlocker?.summary
+    if (blocker !== undefined) throw new UsageError(`cannot use --bootstrap-expect: ${blocker}`)
   }
   if (flags.dev === true) await prepareDevNode(flags, logger, signal)
-  if (currentPod === undefined) return runProcess(flags, logger, signal)
-  const { runPod } = await import('../../platforms/kubernetes/run.ts')
-  await runPod({ pod: currentPod, flags, logger, signal })
+  await runNode(flags, logger, signal)
 }
 
 async function runProcess (flags: RunFlags, logger: FastifyBaseLogger, signal: AbortSignal): Promise<void> {
@@ -146,7 +145,7 @@ async function prepareDevNode (flags: RunFlags, logger: FastifyBaseLogger, signa
 }
 
 async function findDevBlocker (flags: RunFlags): Promise<string | undefined> {
-  if (currentPod !== undefined) return 'this is a pod of the Helm chart, whose pods create their cluster by themselves'
+  if (environment.bootstrapBlocker !== undefined) return environment.bootstrapBlocker.summary
   if (hasToken(flags)) return 'it creates a cluster, and a token joins one. Omit --dev, or the token (LOCKKEEPER_TOKEN)'
   if (process.env['LOCKKEEPER_ETCD_ENDPOINTS'] !== undefined) {
     return 'it runs its own etcd, but LOCKKEEPER_ETCD_ENDPOINTS is set. To serve that cluster, run `lockkeeper serve`'

@@ -111,7 +111,7 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
     }
     const protection = await readProtection(server, view)
     const protectionReport = protection && reportProtection(protection, view)
-    const admission = reportAdmission(view, policy(), protectionReport, platform?.adviseOnAbsence)
+    const admission = reportAdmission(view, policy(), protectionReport, platform?.orchestrator?.adviseOnAbsence)
     const checks = await recentChecks(async () => Promise.all([
       checkSharedUrl(cluster, view, urlTimeoutMs, CONNECT_TIMEOUT_MS), checkRecordedFlags(cluster, view)
     ]))

@@ -52,7 +52,7 @@ async function backUpWhileSyncing (platform: Platform, { quiet }: SyncFlags): Pr
   let syncing: Promise<void> | undefined
   try {
     // A damaged config file must not prevent the backup.
-    const installedEtcd = await platform.readInstalledEtcd?.().catch(() => undefined)
+    const installedEtcd = await platform.services?.readEtcdPath().catch(() => undefined)
     // lockkeeper-sync.service waits for this command, so the command must keep renewing during a long backup.
     const path = await backUpIfDue(platform.memberDir, done.signal, () => {
       syncing = syncPeriodically({ platform, onEvent: () => undefined }, done.signal)

@@ -139,13 +139,13 @@ interface Leaf {
 }
 
 async function renewLeaf (
-  { memberDir, serviceNames }: Platform, member: AdmittedMember, trigger: Trigger, { port, names, isUrgent }: Leaf
+  { memberDir, orchestrator }: Platform, member: AdmittedMember, trigger: Trigger, { port, names, isUrgent }: Leaf
 ): Promise<RenewalFailure | undefined> {
   const leafFiles = memberDir.leafFiles(port)
   const { settings, servers } = await readClusterCache(memberDir)
   const peerHost = urlHost(member.peerUrl)
   const primaryNames = [peerHost]
-  if (port === 'client') primaryNames.push(...serviceNames, ...listEtcdSans(settings))
+  if (port === 'client') primaryNames.push(...orchestrator?.serviceNames ?? [], ...listEtcdSans(settings))
   const request = { ...PROFILES[port], names: [...new Set([...names, ...primaryNames])], ttlMs: certTtlMs(settings) }
   const trust = await readTrust(memberDir)
   const caCert = selectIssuingBundle(trust, port)

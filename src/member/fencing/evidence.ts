@@ -15,8 +15,8 @@ export interface StopEvidence {
    * cluster may have grown since. If a majority of an outdated list has stopped, one of them reports a later list.
    */
   readonly memberLists: ReadonlyArray<readonly string[]>
-  /** In a release, all pods. Without a member list, any one of them could be the whole cluster. */
-  readonly podUrls?: readonly string[] | undefined
+  /** Under an orchestrator, all its nodes. Without a member list, any one of them could be the whole cluster. */
+  readonly nodeUrls?: readonly string[] | undefined
   /** The members whose servers have signed that they are fenced. */
   readonly stoppedUrls: readonly string[]
   /** Where a verified member of another cluster runs now. Such a host reports no list. */
@@ -48,8 +48,8 @@ export type StopVerdict =
  * @param isAssumedLost true if the operator has declared the silent members lost. That never covers a running one.
  */
 export function judgeStop (facts: StopEvidence, isAssumedLost: boolean): StopVerdict {
-  const { podUrls = [], stoppedUrls, reassignedUrls, runningUrls, servingUrls, claimingUrls } = facts
-  const memberLists = facts.memberLists.length > 0 ? facts.memberLists : podUrls.map(url => [url])
+  const { nodeUrls = [], stoppedUrls, reassignedUrls, runningUrls, servingUrls, claimingUrls } = facts
+  const memberLists = facts.memberLists.length > 0 ? facts.memberLists : nodeUrls.map(url => [url])
   const isRunning = (url: string): boolean => runningUrls.includes(url)
   const isGone = (url: string): boolean => stoppedUrls.includes(url) || reassignedUrls.includes(url)
   const mayRun = (url: string): boolean => isRunning(url) || !isGone(url)
@@ -70,9 +70,9 @@ export function judgeStop (facts: StopEvidence, isAssumedLost: boolean): StopVer
   const isUnconfirmed = (url: string): boolean => isRunning(url) || !stoppedUrls.includes(url)
   if (!couldServe(isUnconfirmed)) return { kind: 'stopped', urls }
   if (urls.length === 0) {
-    // A release has no members outside its pods, whereas a host may have joined anywhere.
-    const areAllPodsGone = podUrls.length > 0 && !podUrls.some(mayRun)
-    return areAllPodsGone ? { kind: 'stopped', urls } : unknown
+    // An orchestrated cluster has no members outside its nodes, whereas a host may have joined anywhere.
+    const areAllNodesGone = nodeUrls.length > 0 && !nodeUrls.some(mayRun)
+    return areAllNodesGone ? { kind: 'stopped', urls } : unknown
   }
   const silentUrls = urls.filter(url => !isRunning(url))
   if (silentUrls.length === 0) return { kind: 'running', urls }

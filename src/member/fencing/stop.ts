@@ -16,8 +16,8 @@ import type { ClusterAddresses } from './records.ts'
 
 /** Members whose server this host cannot reach get the notice from their peers within a few seconds. */
 const HOST_TIMEOUT_MS = 15_000
-/** Longer than for hosts: a pod that the claim has fenced counts as stopped only once it runs in another cluster. */
-const POD_TIMEOUT_MS = 60_000
+/** Longer than for hosts: a node that its orchestrator has fenced counts as stopped only once it runs in another cluster. */
+const ORCHESTRATED_TIMEOUT_MS = 60_000
 const POLL_INTERVAL_MS = 1_000
 const CAVEAT = 'Keep etcd stopped there, because a notice may not stop it in time.'
 
@@ -26,8 +26,8 @@ export interface StopRequest extends ClusterAddresses {
   readonly clusterId: string
   /** The local member, whose certificate verifies the others. */
   readonly member: AdmittedMember
-  /** In a pod, the peer URLs of all pods. The cluster has no members elsewhere. */
-  readonly podUrls?: readonly string[] | undefined
+  /** Under an orchestrator, the peer URLs of all its nodes. The cluster has no members elsewhere. */
+  readonly nodeUrls?: readonly string[] | undefined
   readonly isAssumedLost: boolean
   /** Called before each attempt, which it may prevent by throwing. Returns an order for each key that this host has. */
   readonly prepareOrders: () => Promise<readonly PreparedOrder[]>
@@ -51,7 +51,7 @@ export interface StopResult extends ClusterAddresses {
  */
 export async function stopCluster (request: StopRequest): Promise<StopResult> {
   const search = new Search(request)
-  const timeoutMs = request.podUrls === undefined ? HOST_TIMEOUT_MS : POD_TIMEOUT_MS
+  const timeoutMs = request.nodeUrls === undefined ? HOST_TIMEOUT_MS : ORCHESTRATED_TIMEOUT_MS
   const { verdict } = await retryUntilOk(async () => {
     const verdict = judgeStop(await search.orderAll(), request.isAssumedLost)
     return { ok: hasStopped(verdict), verdict }
@@ -72,8 +72,8 @@ class Search {
 
   /** The addresses that are known so far. Their number is bounded, so the search ends. */
   get peerUrls (): string[] {
-    const { peerUrls, podUrls = [] } = this.#request
-    return listOrigins([...peerUrls, ...podUrls, ...this.#memberLists.flat()])
+    const { peerUrls, nodeUrls = [] } = this.#request
+    return listOrigins([...peerUrls, ...nodeUrls, ...this.#memberLists.flat()])
   }
 
   get hasMemberList (): boolean {
@@ -111,7 +111,7 @@ class Search {
   async #observe (
     peerUrls: readonly string[], servers: readonly string[], caKeys: readonly string[]
   ): Promise<StopEvidence> {
-    const { clusterId, member, podUrls } = this.#request
+    const { clusterId, member, nodeUrls } = this.#request
     const [clusters, reports] = await Promise.all([
       httpFenceClient.findClusters(member, peerUrls),
       Promise.all(servers.map(async url => ({ url, report: await httpFenceClient.fetchReport(url) })))
@@ -123,7 +123,7 @@ class Search {
     const proofs = claims.filter(({ report }) => caKeys.some(key => provesService(report, clusterId, key, Date.now())))
     return {
       memberLists: this.#memberLists,
-      podUrls,
+      nodeUrls,
       stoppedUrls: [...this.#stoppedUrls],
       reassignedUrls: [member.peerUrl, ...others.map(({ url }) => url)],
       runningUrls: running.map(({ url }) => url),

@@ -35,7 +35,7 @@ export function readLocalFacts (platform: Platform, { phase, peerUrl, original }
   return {
     isKnownCopy: original !== undefined,
     isNewMember: phase === 'admitted',
-    hasStableIdentity: platform.hasStableIdentity,
+    hasStableIdentity: platform.orchestrator !== undefined,
     hasPeerAddress: isOwnAddress(urlHost(peerUrl)),
     hasQuorum: false,
     peers: []

@@ -28,12 +28,12 @@ const MAX_PROBED_URLS = 16
  * @param timeout ends the wait for DNS and the peers. Probing another host takes up to one second more.
  */
 export async function assessClone (
-  { memberDir, hasStableIdentity }: Platform, member: AdmittedMember, stored: LocalMember | undefined,
+  { memberDir, orchestrator }: Platform, member: AdmittedMember, stored: LocalMember | undefined,
   timeout: Promise<void>
 ): Promise<CloneDecision> {
   const etcdDir = memberDir.findEtcdDir()
   const isRunning = async (): Promise<boolean> => await readHolderUptimeMs(etcdDir) !== undefined
-  const mayRunElsewhere = stored !== undefined && !hasStableIdentity
+  const mayRunElsewhere = stored !== undefined && orchestrator === undefined
   // An unreadable certificate is no evidence, and is replaced before the start.
   const urls = mayRunElsewhere ? await listOtherPlaces(member, stored, timeout).catch(() => []) : []
   const wasRunning = urls.length > 0 && await isRunning()

@@ -1,7 +1,7 @@
 /** A member in a pod of the Helm chart. The pod's main process retries by itself, so many remedies are to wait. */
 import { PEER_PORT } from '../../lib/etcd.ts'
 import { toPeerUrls } from '../../member/fencing/stop.ts'
-import type { Platform } from '../../member/platform.ts'
+import type { Orchestrator, Platform } from '../../member/platform.ts'
 import type { Remedies } from '../../member/remedies.ts'
 import { readSigningCa } from '../../member/state/certificates.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
@@ -19,27 +19,31 @@ export function podPlatform (memberDir: MemberDir, pod: Pod): Platform {
   return {
     memberDir,
     remedies,
-    hasStableIdentity: true,
-    serviceNames: listServiceNames(pod),
-    hasDeclaredFlags: true,
+    orchestrator: createOrchestrator(pod),
     readLastStart: async () => readChildStart(memberDir),
+    async unfence (member, request) {
+      const objects = new ReleaseObjects(pod)
+      const caKey = (await readSigningCa(memberDir)).key
+      const nodeUrls = await listPodUrls(pod, objects)
+      const orders = await unfencePods(objects, { ...request, memberDir, member, caKey })
+      if (orders.length === 0) return undefined
+      const { hosts, isAssumedLost } = request
+      const search = { member, nodeUrls, peerUrls: toPeerUrls(hosts), servers: [], isAssumedLost }
+      const outcomes = await stopSuccessors(orders, search, remedies)
+      return `${outcomes.join(' ')} Every pod of cluster ${member.clusterId} starts again by itself.`
+    }
+  }
+}
+
+function createOrchestrator (pod: Pod): Orchestrator {
+  return {
+    serviceNames: listServiceNames(pod),
     checkPlacement: async view => checkPlacement(pod, view),
     adviseOnAbsence: (view, voter) => adviseOnAbsentPod(pod, view, voter),
     async recordChoice (clusterId, issue) {
       const objects = new ReleaseObjects(pod)
-      const podUrls = await listPodUrls(pod, objects)
-      return { atMs: await chooseCluster(objects, clusterId, async (_claim, atMs) => [issue(atMs)]), podUrls }
-    },
-    async unfence (member, request) {
-      const objects = new ReleaseObjects(pod)
-      const caKey = (await readSigningCa(memberDir)).key
-      const podUrls = await listPodUrls(pod, objects)
-      const orders = await unfencePods(objects, { ...request, memberDir, member, caKey })
-      if (orders.length === 0) return undefined
-      const { hosts, isAssumedLost } = request
-      const search = { member, podUrls, peerUrls: toPeerUrls(hosts), servers: [], isAssumedLost }
-      const outcomes = await stopSuccessors(orders, search, remedies)
-      return `${outcomes.join(' ')} Every pod of cluster ${member.clusterId} starts again by itself.`
+      const peerUrls = await listPodUrls(pod, objects)
+      return { atMs: await chooseCluster(objects, clusterId, async (_claim, atMs) => [issue(atMs)]), peerUrls }
     }
   }
 }

@@ -12,9 +12,6 @@ export function libraryPlatform (memberDir: MemberDir): Platform {
     memberDir,
     remedies,
     isProgram: true,
-    hasStableIdentity: false,
-    serviceNames: [],
-    hasDeclaredFlags: false,
     readLastStart: async () => ({ exitError: undefined, isConfigIgnored: false }),
     async unfence () {
       throw new UsageError('only a command can lift a fence', { hint: `To do that, ${remedies.unfence}` })

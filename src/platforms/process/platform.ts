@@ -29,9 +29,6 @@ export function foregroundPlatform (memberDir: MemberDir, remedies: Remedies): P
   return {
     memberDir,
     remedies,
-    hasStableIdentity: false,
-    serviceNames: [],
-    hasDeclaredFlags: false,
     readLastStart: async () => readChildStart(memberDir),
     async unfence (member, request) {
       return unfenceHost({ memberDir, remedies }, member, request, `To start it, ${remedies.start}`)

@@ -8,10 +8,10 @@ import { findPurgeExposure, isPackaged } from './packages.ts'
 
 /** Checks the data directory and the etcd of a member that the installer has set up. */
 export async function checkPackages (platform: Platform): Promise<Finding[]> {
-  if (platform.readInstalledEtcd === undefined) return []
+  if (platform.services === undefined) return []
   const exposure = await findPurgeExposure()
   // A damaged config file must not hide the other findings.
-  const etcdPath = await platform.readInstalledEtcd().catch(() => undefined)
+  const etcdPath = await platform.services.readEtcdPath().catch(() => undefined)
   const findings = exposure === undefined ? [] : [diagnosePurge(exposure)]
   if (etcdPath !== undefined && await isPackaged(etcdPath)) findings.push(diagnosePackagedEtcd(etcdPath))
   return findings

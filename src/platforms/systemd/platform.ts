@@ -66,17 +66,16 @@ export function systemdPlatform (memberDir: MemberDir, services: ServiceFacts = 
   return {
     memberDir,
     remedies,
-    hasStableIdentity: false,
-    serviceNames: [],
-    hasDeclaredFlags: false,
     async readLastStart () {
       // In a crash loop, the process that systemd listed has usually exited by now.
       const hasExited = lastFailure !== undefined && !existsSync(`/proc/${lastFailure.pid}`)
       return { exitError: hasExited ? lastFailure.message : undefined, isConfigIgnored: await hasFallenBack() }
     },
-    retire: disableServices,
-    findMissingService: async () => findMissingService(memberDir, { isSyncStopped }),
-    readInstalledEtcd: async () => readInstalledPath('member', 'etcd-binary'),
+    services: {
+      retire: disableServices,
+      findMissing: async () => findMissingService(memberDir, { isSyncStopped }),
+      readEtcdPath: async () => readInstalledPath('member', 'etcd-binary')
+    },
     unfence: async (member, request) => unfenceHost({ memberDir, remedies }, member, request, NEXT_START)
   }
 }

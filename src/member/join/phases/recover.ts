@@ -143,7 +143,7 @@ async function diagnoseAndRepair (
   // A port conflict is not the fault of the new flags, and the old ones may be harmful by now, such as a lower quota.
   if (await hasPortConflict(lastGood)) return { kind: 'unknown' }
   const changedOwnFlags = Object.keys(failedFlags).filter(name => !isEtcdSettingName(name))
-  if (platform.hasDeclaredFlags && changedOwnFlags.length > 0) {
+  if (platform.orchestrator !== undefined && changedOwnFlags.length > 0) {
     const flagHint = `Check the flags that have changed since it last worked: ${changedOwnFlags.join(', ')}`
     return { kind: 'unknown', flagHint }
   }

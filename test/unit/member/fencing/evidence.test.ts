@@ -19,9 +19,9 @@ const TABLE: Record<string, [Partial<StopEvidence>, StopVerdict, StopVerdict?]> 
   'a retired member does not know who has replaced the hosts that run another cluster':
     [{ stoppedUrls: ['1'], reassignedUrls: ['2', '3'] }, { kind: 'unreached' }, verdict('declared-lost')],
   'a release has no other hosts':
-    [{ podUrls: ['1', '2', '3'], stoppedUrls: ['1'], reassignedUrls: ['2', '3'] }, verdict('stopped')],
+    [{ nodeUrls: ['1', '2', '3'], stoppedUrls: ['1'], reassignedUrls: ['2', '3'] }, verdict('stopped')],
   'but a pod that no list names may run a member': [
-    { podUrls: ['1', '2', '3', '4'], stoppedUrls: ['1'], reassignedUrls: ['2', '3'] },
+    { nodeUrls: ['1', '2', '3', '4'], stoppedUrls: ['1'], reassignedUrls: ['2', '3'] },
     { kind: 'unreached' },
     verdict('declared-lost')
   ],
@@ -47,11 +47,11 @@ const TABLE: Record<string, [Partial<StopEvidence>, StopVerdict, StopVerdict?]> 
   'a server that proves quorum outweighs the lists':
     [{ stoppedUrls: ['1', '2', '3'], servingUrls: ['s'] }, verdict('running', 's')],
   'without a list, any silent pod may be the whole cluster': [
-    { memberLists: [], podUrls: ['1', '2', '3'], reassignedUrls: ['1', '2'] },
+    { memberLists: [], nodeUrls: ['1', '2', '3'], reassignedUrls: ['1', '2'] },
     verdict('silent', '3'), verdict('declared-lost', '3')
   ],
   'but not if every pod runs another cluster':
-    [{ memberLists: [], podUrls: ['1', '2'], reassignedUrls: ['1', '2'] }, verdict('stopped')],
+    [{ memberLists: [], nodeUrls: ['1', '2'], reassignedUrls: ['1', '2'] }, verdict('stopped')],
   'every list counts': [
     { memberLists: [['1'], ['1', '2', '3']], stoppedUrls: ['1'] },
     verdict('silent', '2', '3'), verdict('declared-lost', '2', '3')
