@@ -20,7 +20,7 @@ import { PkiError } from '../pki/files.ts'
 import { createClusterPki } from '../trust/pki-dir.ts'
 import { chooseRestoredTrust, NO_TRUST, selectClusterPki, updateRetired } from '../trust/trust.ts'
 import type { ClusterPki, Trust } from '../trust/trust.ts'
-import { findCaProblem } from '../trust/validation.ts'
+import { findInheritedCaProblem } from '../trust/validation.ts'
 import { hasAddress, resolveAddress } from './address.ts'
 import { COPY_REASONS, needsCaChoice } from './copy-rules.ts'
 import type { CopyReason } from './copy-rules.ts'
@@ -84,7 +84,7 @@ function missingKeysError (source: Trust, inherited: Trust): UsageError {
  * @throws PkiError otherwise
  */
 export function checkCas ({ etcdCa, clusterCa }: ClusterPki, { peerUrl }: MemberIdentity): void {
-  const problem = findCaProblem({ ca: etcdCa, clusterCa }, { etcd: [urlHost(peerUrl)] })
+  const problem = findInheritedCaProblem({ ca: etcdCa, clusterCa }, { etcd: [urlHost(peerUrl)] })
   if (problem === undefined) return
   throw new PkiError(`cannot restore: ${problem}`,
     { hint: 'Pass the result with --pki-dir, or add --new-ca, after which every client needs a new certificate' })

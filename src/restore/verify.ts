@@ -11,7 +11,7 @@ import { createScratchWriter, openScratchFile } from '../backup/disk-guard.ts'
 import { listContentWarnings, summarizeBackup, UNKNOWN_CONTENT } from '../backup/summary.ts'
 import type { BackupSummary, BackupWarning } from '../backup/summary.ts'
 import { errorMessage, LockkeeperError, UsageError } from '../lib/errors.ts'
-import { findCaProblem } from '../trust/validation.ts'
+import { findInheritedCaProblem } from '../trust/validation.ts'
 import { describePath, detectFormat, HEADER_BYTES, invalidBackup, isArchive, requirePipedStdin } from './formats.ts'
 import { openSnapshot } from './source.ts'
 
@@ -80,7 +80,7 @@ async function peekHeader (source: Readable): Promise<PeekedStream> {
 
 function listWarnings ({ manifest, cas }: Backup): BackupWarning[] {
   const warnings = listContentWarnings(manifest, cas)
-  const problem = manifest.standalone ? findCaProblem(cas) : undefined
+  const problem = manifest.standalone ? findInheritedCaProblem(cas) : undefined
   if (problem === undefined) return warnings
   return [...warnings, { code: 'CaUnusable', message: `a restore needs --pki-dir or --new-ca, because ${problem}` }]
 }

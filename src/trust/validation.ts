@@ -22,21 +22,37 @@ export interface NeededNames {
  * Checks the expiry, the usages, the extensions, the path length and the name constraints of both CAs.
  * @returns a message with the CA's subject and a remedy, or undefined if both are usable
  */
-export function findCaProblem (
-  { ca, clusterCa }: Trust, { etcd = [], api = [] }: Partial<NeededNames> = {}
+export function findCaProblem (trust: Trust, names: Partial<NeededNames> = {}): string | undefined {
+  return validateBoth(trust, names, validateBundle)
+}
+
+/**
+ * Like {@link findCaProblem}, for CAs with which a cluster has already run. It allows unlisted extensions, because the
+ * backups of that cluster must stay restorable. A restore's trial start shows whether etcd accepts them.
+ */
+export function findInheritedCaProblem (trust: Trust, names: Partial<NeededNames> = {}): string | undefined {
+  return validateBoth(trust, names, validateChain)
+}
+
+function validateBoth (
+  { ca, clusterCa }: Trust, { etcd = [], api = [] }: Partial<NeededNames>, validate: typeof validateChain
 ): string | undefined {
-  const etcdProblem = ca && validateBundle(ca.cert, MEMBER_PROFILE.usages, [LOOPBACK, ...etcd])
-  return etcdProblem ?? (clusterCa && validateBundle(clusterCa.cert, ['server'], api))
+  const etcdProblem = ca && validate(ca.cert, MEMBER_PROFILE.usages, [LOOPBACK, ...etcd])
+  return etcdProblem ?? (clusterCa && validate(clusterCa.cert, ['server'], api))
 }
 
 /** Like {@link findCaProblem}, for the PEM bundle of one CA. */
 export function validateBundle (
   bundle: string, usages: readonly Usage[], names: readonly string[] = []
 ): string | undefined {
+  const [extensionProblem] = buildChain(bundle).flatMap(listExtensionProblems)
+  return extensionProblem ?? validateChain(bundle, usages, names)
+}
+
+function validateChain (bundle: string, usages: readonly Usage[], names: readonly string[]): string | undefined {
   const chain = buildChain(bundle)
   if (chain[0] === undefined) return 'a CA file has no PEM certificate. Replace it'
-  const [extensionProblem] = chain.flatMap(listExtensionProblems)
-  const invalid = validateCa(bundle, usages) ?? extensionProblem ?? findUsageProblem(chain, usages)
+  const invalid = validateCa(bundle, usages) ?? findUsageProblem(chain, usages)
   if (invalid !== undefined) return invalid
   const name = `"${formatName(chain[0].subject)}"`
   const limiting = chain.find((link, casBelow) => maxPathLength(link) < casBelow)

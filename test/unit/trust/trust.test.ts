@@ -19,7 +19,7 @@ import {
   toTransitionalBundle
 } from '../../../src/trust/trust.ts'
 import type { Trust } from '../../../src/trust/trust.ts'
-import { findCaProblem, withoutTransition } from '../../../src/trust/validation.ts'
+import { findCaProblem, findInheritedCaProblem, withoutTransition } from '../../../src/trust/validation.ts'
 import { SUPPORTED_EXTENSIONS, UNSUPPORTED_EXTENSIONS } from '../../support/ca-extensions.ts'
 import { newCa, permitOnly } from '../../support/pki-shapes.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
@@ -144,6 +144,13 @@ t.test('a CA and its issuers may have only the extensions that Go and OpenSSL ar
     const isSupported = name in SUPPORTED_EXTENSIONS
     t.same(trusts.map(trust => findCaProblem(trust) === undefined), trusts.map(() => isSupported), name)
   }
+})
+
+t.test('a CA with which a cluster has run stays restorable, whatever its extensions', async t => {
+  const unlisted = new x509.Extension('1.3.6.1.4.1.32473.1', true, new Uint8Array([5, 0]))
+  const ca = await newCa('root', { extensions: [unlisted] })
+  t.match(findCaProblem({ ...NO_TRUST, ca }), /critical extension/)
+  t.equal(findInheritedCaProblem({ ...NO_TRUST, ca }), undefined)
 })
 
 t.test('the names of an intermediate CA must be permitted too', async t => {
