@@ -8,7 +8,6 @@ import { ServerRefusal } from './member/join/poll.ts'
 import { listTlsFiles, readConnection } from './platforms/library/connection.ts'
 import { prepareMember } from './platforms/library/member.ts'
 import { parseOptions } from './platforms/library/options.ts'
-import { nameOptions } from './platforms/library/wording.ts'
 
 /**
  * The options of {@link requestMembership} and {@link runMember}. Most are those of `lockkeeper join`.
@@ -174,9 +173,9 @@ export class MembershipError extends Error {
   readonly status: number | undefined
 
   constructor (cause: unknown) {
-    // The joiner's own error would only repeat the message, in the words of the command.
+    // The joiner's own error would only repeat the message.
     const origin = cause instanceof LockkeeperError ? cause.cause : cause
-    super(nameOptions(errorMessage(cause)), origin === undefined ? {} : { cause: origin })
+    super(errorMessage(cause), origin === undefined ? {} : { cause: origin })
     this.code = errorCode(cause)
     this.reason = cause instanceof ServerRefusal ? cause.reason : undefined
     this.status = cause instanceof ServerRefusal ? cause.status : undefined

@@ -1,7 +1,6 @@
 /** Passes the joiner's events to the program's listeners. */
 import { errorMessage } from '../../lib/errors.ts'
 import type { JoinEvent, JoinEventListener } from '../../member/events.ts'
-import { nameOptions } from './wording.ts'
 
 export type Listener = (value: unknown) => void
 
@@ -27,7 +26,7 @@ export function createEventListener (onWait: Listener | undefined, warn: (messag
   return event => {
     if (event.kind === 'waiting') {
       const { reason, detail, position, estimatedWaitMs } = event
-      onWait?.({ reason, detail: nameOptions(detail), position, estimatedWaitMs })
+      onWait?.({ reason, detail, position, estimatedWaitMs })
     }
     const warning = describeWarning(event)
     if (warning !== undefined) warn(warning)

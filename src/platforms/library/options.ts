@@ -12,7 +12,6 @@ import { createEventListener, emitWarning, guardListener } from './listeners.ts'
 import type { Listener } from './listeners.ts'
 import { loadToken } from './token.ts'
 import type { Server, TokenSource } from './token.ts'
-import { nameOptions } from './wording.ts'
 
 const OPTIONS = [
   'token', 'server', 'name', 'peerUrl', 'dataDir', 'certDir', 'keepCaKeys', 'etcdFlags', 'etcdBinary', 'timeoutMs',
@@ -48,8 +47,7 @@ export function parseOptions (given: unknown, { runsEtcd }: { readonly runsEtcd:
   const token = options.optional('token', asTokenSource)
   const server = options.optional('server', asServer)
   const signal = options.optional('signal', asSignal) ?? new AbortController().signal
-  const onWarning = readListener('onWarning') ?? emitWarning
-  const warn = (message: string): void => { onWarning(nameOptions(message)) }
+  const warn = readListener('onWarning') ?? emitWarning
   return {
     token: async () => loadToken(token, server, signal),
     name,

@@ -38,7 +38,7 @@ t.test('refusals and bad options are typed errors, and leave nothing behind', as
     [{ token: () => 'two words' }, { code: 'TokenMalformed' }],
     [{ token: () => undefined }, { code: 'TokenMissing' }],
     [{ onEtcdLog () {} }, invalid(/unknown option onEtcdLog/)],
-    [{ etcdFlags: ['--name=b'] }, { code: 'EtcdFlagForbidden', message: /Use the options `name`/ }],
+    [{ etcdFlags: ['--name=b'] }, { code: 'EtcdFlagForbidden', message: /it is a lockkeeper option/ }],
     [{ server: undefined }, { code: 'TokenMalformed' }],
     [{ token: undefined }, { code: 'TokenMissing' }],
     [{ peerUrl: '127.0.0.1' }, invalid(/peerUrl/)],
@@ -85,7 +85,7 @@ t.test('survives a proxy\'s error and a lost response, restarts without a server
   const onWarning = (message: string): number => warnings.push(message)
   const peerUrl = await freeUrl('https')
   const restarted = await requestMembership({ ...options, token: undefined, peerUrl, onWarning })
-  t.match(warnings.join(), /ignoring `peerUrl`/)
+  t.match(warnings.join(), /ignoring --peer-url/)
   t.equal(restarted.memberId, member.memberId)
   t.ok(restarted.etcdArgs.includes('--initial-cluster-state=existing'))
   etcd = await startEtcd(t, restarted)
