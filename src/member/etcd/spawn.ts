@@ -1,5 +1,5 @@
 /**
- * Runs etcd as a child process. Given setpriv or a shell, etcd is terminated when its parent dies. Any orphan must
+ * Runs etcd as a child process. A watchdog terminates etcd when its parent dies. Any orphan must
  * be stopped before the next start, which would otherwise hit a port conflict or block on etcd's file lock.
  */
 import { spawn, spawnSync } from 'node:child_process'
@@ -50,8 +50,6 @@ const DISPLAYED_LINES = 12
 /** For an etcd that is in the way: an orphan, a temporary one, or one that a restore replaces. */
 const SIGTERM_GRACE_MS = 10_000
 const POLL_INTERVAL_MS = 50
-/** The option of setpriv that terminates etcd when its parent dies. */
-const PDEATHSIG = ['--pdeathsig', 'TERM']
 
 /** The environment variables that etcd inherits. The GO* variables configure the Go runtime. */
 const INHERITED_VARIABLES: ReadonlySet<string> = new Set([
@@ -66,11 +64,9 @@ const INHERITED_VARIABLES: ReadonlySet<string> = new Set([
 export async function spawnEtcd (options: SpawnEtcdOptions): Promise<EtcdProcess> {
   const { binary, args, pidFile, onLine } = options
   const env = { ...etcdEnvironment(), ...options.env }
-  const usesSetpriv = hasPdeathsig(env)
-  const [file, ...argv] = usesSetpriv ? ['setpriv', ...PDEATHSIG, '--', binary, ...args] : [binary, ...args]
   // Prefer tmpfs: etcd must be able to report that its disk is full.
   const spool = openSpool(['/dev/shm', tmpdir(), dirname(pidFile)])
-  const child = spawn(file, argv, { env, stdio: ['ignore', spool, spool], detached: true })
+  const child = spawn(binary, args, { env, stdio: ['ignore', spool, spool], detached: true })
   const { pid } = child
   if (pid === undefined) {
     closeSync(spool)
@@ -85,7 +81,7 @@ export async function spawnEtcd (options: SpawnEtcdOptions): Promise<EtcdProcess
   }
 
   const lastLines: string[] = []
-  if (!usesSetpriv) child.once('exit', startWatchdog(pid))
+  child.once('exit', startWatchdog(pid))
   const exitEvent = once(child, 'exit')
   const drained = followSpool(spool, exitEvent, line => {
     lastLines.push(line)
@@ -104,14 +100,9 @@ export async function spawnEtcd (options: SpawnEtcdOptions): Promise<EtcdProcess
   return { pid, exited, terminate, signal: signal => { child.kill(signal) } }
 }
 
-/** Reports whether setpriv is installed and accepts the option. RHEL 8's does not. */
-function hasPdeathsig (env: NodeJS.ProcessEnv): boolean {
-  return spawnSync('setpriv', [...PDEATHSIG, '--version'], { env, stdio: 'ignore' }).status === 0
-}
-
 /**
  * Starts a shell that terminates a process when this one dies, which closes the shell's input. Best effort, because an
- * image may have no shell.
+ * image may have no shell. There, etcd ends with its container.
  * @returns a function to call as soon as that process has exited, before its PID can be reused
  */
 function startWatchdog (pid: number): () => void {

@@ -49,7 +49,7 @@ export function watchPromotion (
     if (isVoter) return
     await commitment.wasRolledBack()
     signal.throwIfAborted()
-    throw new JoinError('Timeout', `${member.node} has not become a voter with a leader within `timeoutMs``, {
+    throw new JoinError('Timeout', `${member.node} has not become a voter with a leader within timeoutMs`, {
       hint: 'Check that its etcd is running, and run `lockkeeper status` on a server\'s host'
     })
   }

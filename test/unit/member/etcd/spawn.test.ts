@@ -50,24 +50,11 @@ t.test('a child keeps logging while its parent is frozen, and every line is forw
   t.equal(lines.filter((line, index) => Number(line) === index + 1).length, 20_000)
 })
 
-t.test('starts the child directly if setpriv has no --pdeathsig', async t => {
-  const directory = await temporaryDirectory(t)
-  writeFileSync(join(directory, 'setpriv'), '#!/bin/sh\ntest "$1" = --version\n', { mode: 0o755 })
-  const child = await spawnEtcd({
-    binary: '/bin/sh',
-    args: ['-c', 'echo started'],
-    pidFile: join(directory, 'pid'),
-    env: { PATH: directory },
-    onLine: () => undefined
-  })
-  t.has(await child.exited, { code: 0, lastLines: ['started'] })
-})
-
-t.test('without setpriv, the child is still terminated when its parent is killed', async t => {
+t.test('the child is terminated when its parent is killed', async t => {
   const directory = await temporaryDirectory(t)
   const [started, terminated] = [join(directory, 'started'), join(directory, 'terminated')]
   const script = `trap ': >${terminated}; exit' TERM; : >${started}; while :; do /bin/sleep 0.05; done`
-  const options = { binary: '/bin/sh', args: ['-c', script], pidFile: join(directory, 'pid'), env: { PATH: directory } }
+  const options = { binary: '/bin/sh', args: ['-c', script], pidFile: join(directory, 'pid') }
   const module = new URL('../../../../src/member/etcd/spawn.ts', import.meta.url).href
   const code = `await (await import('${module}')).spawnEtcd({ ...${JSON.stringify(options)}, onLine () {} })
     console.log('spawned')`
