@@ -7,7 +7,7 @@ import { readCasIfPresent, requireCasInstalled } from '../member/certificates/au
 import { readClusterCache } from '../member/state/cluster-cache.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import { asMemberOwner } from '../member/state/member-file.ts'
-import { caKeyFile } from '../trust/member-paths.ts'
+import { caKeyFile } from '../trust/layout.ts'
 import { createClusterPki } from '../trust/pki-dir.ts'
 import type { ClusterPki } from '../trust/trust.ts'
 import type { BootstrapWindow } from './election/rules.ts'

@@ -16,7 +16,7 @@ import type { ActiveMember, MemberFile } from '../member/state/member-file.ts'
 import type { MemberIds } from '../member/storage/wal.ts'
 import { MEMBER_PROFILE } from '../pki/certificates.ts'
 import { ensureLeaf, localPeerNames } from '../pki/leaf.ts'
-import { trustedCaFile } from '../trust/member-paths.ts'
+import { trustedCaFile } from '../trust/layout.ts'
 import { storeCas } from '../trust/member-store.ts'
 import type { ClusterPki } from '../trust/trust.ts'
 

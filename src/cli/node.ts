@@ -14,7 +14,7 @@ import { readRosterIdentity } from '../server/roster.ts'
 import { readServerFile } from '../server/server-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { readSettingsFile } from '../server/settings-file.ts'
-import { caKeyFile, hasCaKeys, trustedCaFile } from '../trust/member-paths.ts'
+import { caKeyFile, hasCaKeys, trustedCaFile } from '../trust/layout.ts'
 import { printWarning } from './output/warnings.ts'
 
 export interface LocalNode

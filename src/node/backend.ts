@@ -21,7 +21,7 @@ import type { Backend } from '../server/backend.ts'
 import type { Lifecycle } from '../server/context.ts'
 import { createLiveSettings } from '../server/live-settings.ts'
 import { omitUnsafeUrl } from '../tokens/servers.ts'
-import { hasCaKeys } from '../trust/member-paths.ts'
+import { hasCaKeys } from '../trust/layout.ts'
 import { loadMemberPki, loadServerPki } from '../trust/server-pki.ts'
 import { openLocalMember } from './local-member.ts'
 

@@ -9,7 +9,7 @@ import type { Backend } from '../server/backend.ts'
 import type { Lifecycle } from '../server/context.ts'
 import { startReloadingServer } from '../server/reload.ts'
 import type { RunningServer } from '../server/start.ts'
-import { hasCaKeys } from '../trust/member-paths.ts'
+import { hasCaKeys } from '../trust/layout.ts'
 import { openMemberBackend } from './backend.ts'
 
 const RETRY_MS = 5_000

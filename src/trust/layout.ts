@@ -1,9 +1,11 @@
 /**
- * Where the CA files are. Only the trust store uses this file. `--pki-dir` has k0s's layout: `ca.{crt,key}` (the
+ * Where the CA files are. Only the trust store opens them. `--pki-dir` has k0s's layout: `ca.{crt,key}` (the
  * cluster CA, which also issues the API certificate), `sa.{key,pub}` (the service account key pair) and
  * `etcd/ca.{crt,key}` (the etcd CA). A member has the etcd CA in `pki`, and the others in `pki/cluster`.
  */
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import * as durable from '../lib/durable.ts'
 import { pairPaths } from '../pki/discovery.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
 
@@ -47,4 +49,30 @@ export function locateMemberCas ({ path }: MemberRoot): MemberCaPaths {
     serviceAccount: serviceAccountFiles(clusterDir),
     rotation: join(pkiDir, 'rotation.json')
   }
+}
+
+/** Returns the path of the bundle whose certificates a member's etcd accepts. It is for TLS settings and messages. */
+export function trustedCaFile (directory: MemberRoot): string {
+  return locateMemberCas(directory).etcd.cert
+}
+
+/** Returns the path of the etcd CA's key, for a message or a state file. */
+export function caKeyFile (directory: MemberRoot): string {
+  return locateMemberCas(directory).etcd.key
+}
+
+/** Reports whether a member has its cluster's etcd CA. */
+export function hasStoredCa (directory: MemberRoot): boolean {
+  return existsSync(trustedCaFile(directory))
+}
+
+/** Reports whether a member was granted the CA keys. */
+export function hasCaKeys (directory: MemberRoot): boolean {
+  return existsSync(caKeyFile(directory))
+}
+
+/** Removes the temporary files that a power failure has left beside a member's certificates and keys. */
+export async function removePkiLeftovers (directory: MemberRoot): Promise<void> {
+  const { pkiDir, clusterDir } = locateMemberCas(directory)
+  for (const path of [pkiDir, clusterDir]) await durable.removeLeftovers(path)
 }

@@ -112,8 +112,8 @@ t.test('only the CLI asks where it runs, and only once', async t => {
 
 t.test('only the trust store knows where the CA files are, and signs with their keys', async t => {
   const store = 'src/trust/'
-  const outside = imports.filter(({ from }) => !from.startsWith(store))
-  t.same(outside.filter(({ to }) => to === `${store}layout.ts`), [])
+  const usesLayout = /\b(locateMemberCas|clusterCaFiles|etcdCaFiles|serviceAccountFiles)\b/
+  t.same(listFilesMatching(usesLayout, [store]), [])
 
   const notOurs = [
     // The files of k0s, the keys of a Secret, and a client's directory.

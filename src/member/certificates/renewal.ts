@@ -19,7 +19,7 @@ import {
   ensureLeaf, findReusableKey, localNames, localPeerNames, readWithNewChain, updateChain
 } from '../../pki/leaf.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
-import { caKeyFile, hasStoredCa, trustedCaFile } from '../../trust/member-paths.ts'
+import { caKeyFile, hasStoredCa, trustedCaFile } from '../../trust/layout.ts'
 import { storeCas } from '../../trust/member-store.ts'
 import { selectIssuer, selectIssuingBundle } from '../../trust/trust.ts'
 import { describeResponse, postCsr } from '../api/client.ts'

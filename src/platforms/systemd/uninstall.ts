@@ -37,8 +37,7 @@ import { checkK0sUsable, planK0sJoinApi } from './steps/k0s.ts'
 import { planProgramRemoval } from './steps/program.ts'
 import { ensureStopped, reloadStep } from './steps/service.ts'
 import { enablementLinkPath, readServiceState, unitFilePath } from './systemctl.ts'
-import { UNIT_TEXTS } from './unit-texts.ts'
-import { checksumPath, configPath, dropInPath, isInstalled, SERVICE_MEMBER_DIR, SERVICES, TOKEN_FILE } from './units.ts'
+import { checksumPath, configPath, dropInPath, isInstalled, SERVICE_MEMBER_DIR, SERVICES, TOKEN_FILE, UNIT_TEXTS } from './units.ts'
 import type { ServiceRole, UnitRole } from './units.ts'
 
 /** Matches the default of `lockkeeper leave --timeout`. */

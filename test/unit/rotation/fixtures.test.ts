@@ -20,7 +20,7 @@ import type { AdmittedMember } from '../../../src/member/state/member-file.ts'
 import {
   hasRotatedLeaves, prepareRotatedStart, readRotation, updateRotation
 } from '../../../src/member/state/rotation-file.ts'
-import { trustedCaFile } from '../../../src/trust/member-paths.ts'
+import { trustedCaFile } from '../../../src/trust/layout.ts'
 import { chooseRestoredTrust, isRetired, listSigners, selectClusterPki } from '../../../src/trust/trust.ts'
 import type { Trust } from '../../../src/trust/trust.ts'
 import { createMemoryStore } from '../../support/memory-store.ts'

@@ -22,7 +22,7 @@ import { asMemberOwner, isAdmitted, isEstablished } from '../../../member/state/
 import { isSameCa } from '../../../pki/authority.ts'
 import type { PlanContext } from '../../../plan/context.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
-import { hasStoredCa, trustedCaFile } from '../../../trust/member-paths.ts'
+import { hasStoredCa, trustedCaFile } from '../../../trust/layout.ts'
 import { SYSTEMD_REMEDIES, systemdPlatform } from '../platform.ts'
 import { unitFilePath } from '../systemctl.ts'
 import { isInstalled, SERVICES } from '../units.ts'

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
-import { UNIT_TEXTS } from '../../../../src/platforms/systemd/unit-texts.ts'
+import { UNIT_TEXTS } from '../../../../src/platforms/systemd/units.ts'
 
 const { unit, script } = UNIT_TEXTS.sync
 const START = 1_000

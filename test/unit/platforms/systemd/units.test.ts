@@ -1,6 +1,5 @@
 import t from 'tap'
-import { formatDropIn, UNIT_TEXTS } from '../../../../src/platforms/systemd/unit-texts.ts'
-import { checksumPath, configPath, SERVICES } from '../../../../src/platforms/systemd/units.ts'
+import { checksumPath, configPath, formatDropIn, SERVICES, UNIT_TEXTS } from '../../../../src/platforms/systemd/units.ts'
 
 const ROLES = ['server', 'member', 'sync'] as const
 
