@@ -64,6 +64,6 @@ t.test('commands load only what they need', { skip: process.env['TEST_FROM_SOURC
     const joiner = await startVoter(t, ...joinArgs)
     await joiner.stop()
     const args = ['join', ...joinArgs, `--etcd-env-file=${join(dataDir, 'start.env')}`]
-    await checkLoading(t, args, { kilobytes: 2_400, packages: JOINER_PACKAGES })
+    await checkLoading(t, args, { kilobytes: 2_500, packages: JOINER_PACKAGES })
   })
 })

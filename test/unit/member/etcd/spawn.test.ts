@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process'
 import { EventEmitter, once } from 'node:events'
-import { closeSync, existsSync, fstatSync, readdirSync, writeFileSync, writeSync } from 'node:fs'
+import { closeSync, existsSync, fstatSync, readdirSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { formatLine } from '../../../../src/lib/message.ts'
