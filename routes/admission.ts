@@ -1,8 +1,8 @@
 /** /v1beta1/admission: the admission status and the join history. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { AdmissionStatus, JoinHistory } from '../src/api/schemas.ts'
-import { requireView } from '../src/plugins/problems.ts'
-import { reportAdmission, reportJoins } from '../src/status/report.ts'
+import { requireView } from '../src/api/plugins/problems.ts'
+import { AdmissionStatus, JoinHistory } from '../src/api/schemas/schemas.ts'
+import { reportAdmission, reportJoins } from '../src/api/status/report.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   const { views } = app.joinServices.admission

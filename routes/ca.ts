@@ -1,10 +1,10 @@
 /** GET /v1beta1/ca: serves the cluster CA and service account keys to k0s controllers. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { isTokenExhausted } from '../src/admission/rules/ownership.ts'
-import { encodeClusterCa } from '../src/api/encoded-ca.ts'
-import { EncodedClusterCa } from '../src/api/schemas.ts'
-import { recordKeyDelivery, requireToken } from '../src/plugins/auth.ts'
-import { Problem } from '../src/plugins/problems.ts'
+import { recordKeyDelivery, requireToken } from '../src/api/plugins/auth.ts'
+import { Problem } from '../src/api/plugins/problems.ts'
+import { encodeClusterCa } from '../src/api/schemas/encoded-ca.ts'
+import { EncodedClusterCa } from '../src/api/schemas/schemas.ts'
 
 /** Kept short because k0s retries for only ten seconds, and then reports a timeout instead of the reason. */
 const RETRY_AFTER_SECONDS = 2

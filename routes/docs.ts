@@ -1,7 +1,7 @@
 /** GET /openapi.json and /docs: the OpenAPI document, and Swagger UI. */
 import { Readable } from 'node:stream'
 import type { FastifyPluginAsync } from 'fastify'
-import { PAGE_LIMIT } from '../src/plugins/rate-limit.ts'
+import { PAGE_LIMIT } from '../src/api/plugins/rate-limit.ts'
 
 /** Allows only the Swagger UI assets and its "Try it out" requests to this server. */
 const DOCS_CSP = [
@@ -34,7 +34,7 @@ const DOCS_INIT_SCRIPT = "SwaggerUIBundle({ url: '/openapi.json', dom_id: '#swag
 const CHUNK_BYTES = 16 * 1024
 
 // Swagger UI is loaded on demand. It takes several megabytes of memory, and most servers never serve it.
-const loadAssets = async () => import('../src/plugins/assets.ts')
+const loadAssets = async () => import('../src/api/plugins/assets.ts')
 const DOCS_FILES = [
   ['/docs', 'text/html', async () => DOCS_PAGE],
   ['/docs/', 'text/html', async () => DOCS_PAGE],

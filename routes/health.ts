@@ -1,8 +1,8 @@
 /** GET /livez, /readyz and /healthz: health checks for load balancers. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { ALARM_HEADER, CLUSTER_ID_HEADER, REASON_HEADER, SERVER_NAME } from '../src/api/identify.ts'
-import { HealthQuery, plainText } from '../src/api/schemas.ts'
-import { readServingId } from '../src/status/shared-url.ts'
+import { ALARM_HEADER, CLUSTER_ID_HEADER, REASON_HEADER, SERVER_NAME } from '../src/api/client/identify.ts'
+import { HealthQuery, plainText } from '../src/api/schemas/schemas.ts'
+import { readServingId } from '../src/api/status/shared-url.ts'
 
 const CHECKS = [
   { url: '/livez', operationId: 'checkLiveness', checksEtcd: false },

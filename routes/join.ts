@@ -1,15 +1,15 @@
 /** The join endpoint and its dry run. The join implements the k0s wire contract, plus optional extensions. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { FastifySchema } from 'fastify'
-import { DRY_RUN_EXAMPLES, JOIN_EXAMPLES } from '../src/api/examples.ts'
+import { handleDryRun } from '../src/api/join/dry-run.ts'
+import { handleJoin, recordOutcome } from '../src/api/join/join.ts'
+import { findDryRunTarget, findJoinTarget, identifyJoiner } from '../src/api/join/request.ts'
+import { limitOutboundProbes } from '../src/api/plugins/rate-limit.ts'
+import { DRY_RUN_EXAMPLES, JOIN_EXAMPLES } from '../src/api/schemas/examples.ts'
 import {
   DocumentedJoinRequestBody, DryRunResponse, HoldHeaders, JoinRequestBody, JoinResponse
-} from '../src/api/schemas.ts'
+} from '../src/api/schemas/schemas.ts'
 import { listReasons } from '../src/lib/reasons.ts'
-import { handleDryRun } from '../src/plugins/join/dry-run.ts'
-import { handleJoin, recordOutcome } from '../src/plugins/join/join.ts'
-import { findDryRunTarget, findJoinTarget, identifyJoiner } from '../src/plugins/join/request.ts'
-import { limitOutboundProbes } from '../src/plugins/rate-limit.ts'
 
 const JOIN_REASONS = [
   'BadRequest', 'BadPeerAddress', 'WrongNode', 'TokenExhausted', 'AlreadyMember', 'PeerURLInUse', 'NameInUse',

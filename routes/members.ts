@@ -1,14 +1,14 @@
 /** /v1beta1/etcd/members: lists, inspects and removes members. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { ClusterView, ObservedMember } from '../src/admission/rules/types.ts'
+import { requireToken } from '../src/api/plugins/auth.ts'
+import { Problem, requireView, throwIfBlocked } from '../src/api/plugins/problems.ts'
 import {
   HoldHeaders, MemberParams, MembershipStatus, MemberSummary, NoContent, RemovalQuery
-} from '../src/api/schemas.ts'
+} from '../src/api/schemas/schemas.ts'
+import { reportMember, reportMembers } from '../src/api/status/report.ts'
+import type { TokenInfo } from '../src/api/tokens/store.ts'
 import { hexId, isPending, memberIdFromHex } from '../src/lib/etcd.ts'
-import { requireToken } from '../src/plugins/auth.ts'
-import { Problem, requireView, throwIfBlocked } from '../src/plugins/problems.ts'
-import { reportMember, reportMembers } from '../src/status/report.ts'
-import type { TokenInfo } from '../src/tokens/store.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   const { admission: { views, removeMember }, cluster } = app.joinServices

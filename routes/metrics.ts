@@ -1,10 +1,10 @@
 /** GET /metrics: the Prometheus scrape endpoint. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { plainText } from '../src/api/schemas.ts'
-import { registerClientMetrics } from '../src/clients/metrics.ts'
-import { readClientRecords } from '../src/clients/records.ts'
+import { plainText } from '../src/api/schemas/schemas.ts'
+import { registerClientMetrics } from '../src/api/status/client-certificates/metrics.ts'
+import { readClientRecords } from '../src/api/status/client-certificates/records.ts'
+import { registerClusterMetrics } from '../src/api/status/metrics.ts'
 import { PROBE_TIMEOUT_MS } from '../src/lib/timeouts.ts'
-import { registerClusterMetrics } from '../src/status/metrics.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   const { registry } = app.metrics

@@ -2,12 +2,12 @@
 import type { FastifyPluginAsync } from 'fastify'
 import { describeOutage } from '../src/admission/responses.ts'
 import { MAX_VIEW_AGE_MS } from '../src/admission/view.ts'
-import { trackUnrotatedClients } from '../src/clients/findings.ts'
-import { createEventStreamHandler } from '../src/plugins/event-stream.ts'
-import { PAGE_LIMIT } from '../src/plugins/rate-limit.ts'
-import { renderOutage } from '../src/status-page/banner.ts'
-import { renderSections } from '../src/status-page/sections.ts'
-import { PAGE_CSP, PAGE_HTML } from '../src/status-page/shell.ts'
+import { renderOutage } from '../src/api/page/banner.ts'
+import { renderSections } from '../src/api/page/sections.ts'
+import { PAGE_CSP, PAGE_HTML } from '../src/api/page/shell.ts'
+import { createEventStreamHandler } from '../src/api/plugins/event-stream.ts'
+import { PAGE_LIMIT } from '../src/api/plugins/rate-limit.ts'
+import { trackUnrotatedClients } from '../src/api/status/client-certificates/findings.ts'
 
 /** Follows the sections in every snapshot. The page shows nothing as current that a recent heartbeat does not list. */
 interface Heartbeat {

@@ -1,9 +1,9 @@
 /** /v1beta1/admission/pause: pauses and resumes admission. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { createPause } from '../src/admission/state/pause.ts'
-import { NoContent, PauseRequestBody, PauseStatus } from '../src/api/schemas.ts'
-import { requireToken } from '../src/plugins/auth.ts'
-import { throwIfBlocked } from '../src/plugins/problems.ts'
+import { requireToken } from '../src/api/plugins/auth.ts'
+import { throwIfBlocked } from '../src/api/plugins/problems.ts'
+import { NoContent, PauseRequestBody, PauseStatus } from '../src/api/schemas/schemas.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   app.put('/v1beta1/admission/pause', {

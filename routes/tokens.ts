@@ -1,11 +1,13 @@
 /** /v1beta1/tokens: remote token management for administrators. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { CreateTokenRequestBody, CreateTokenResponse, NoContent, TokenList, TokenParams } from '../src/api/schemas.ts'
-import { readKeyAccess, recordKeyDelivery, requireToken } from '../src/plugins/auth.ts'
-import { Problem } from '../src/plugins/problems.ts'
-import { SIGNING_LIMIT } from '../src/plugins/rate-limit.ts'
-import { isEntitledToCaKeys } from '../src/tokens/key-grant.ts'
-import { parseTokenRequest } from '../src/tokens/spec.ts'
+import { readKeyAccess, recordKeyDelivery, requireToken } from '../src/api/plugins/auth.ts'
+import { Problem } from '../src/api/plugins/problems.ts'
+import { SIGNING_LIMIT } from '../src/api/plugins/rate-limit.ts'
+import {
+  CreateTokenRequestBody, CreateTokenResponse, NoContent, TokenList, TokenParams
+} from '../src/api/schemas/schemas.ts'
+import { isEntitledToCaKeys } from '../src/api/tokens/key-grant.ts'
+import { parseTokenRequest } from '../src/api/tokens/spec.ts'
 
 const CREATE_SCHEMA = {
   operationId: 'createToken',

@@ -6,24 +6,24 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Option } from 'commander'
-import { registerBackupMetrics } from '../src/backup/metrics.ts'
-import { registerClientMetrics } from '../src/clients/metrics.ts'
+import { registerClientMetrics } from '../src/api/status/client-certificates/metrics.ts'
+import { FINDINGS } from '../src/api/status/finding-table.ts'
+import type { FindingRow } from '../src/api/status/finding-table.ts'
+import { createMetrics, registerClusterMetrics } from '../src/api/status/metrics.ts'
+import { registerBackupMetrics } from '../src/cluster/backup/metrics.ts'
 import { initOptions, joinOptions, serveOptions, settingOptions } from '../src/config/options.ts'
 import { ACCESS_FLAGS } from '../src/etcd/access-flags.ts'
-import { registerProtectionMetric } from '../src/k0s/monitor.ts'
 import { ERROR_CODES } from '../src/lib/error-codes.ts'
 import { REASONS } from '../src/lib/reasons.ts'
 import { registerSplitBrainMetric } from '../src/member/fencing/plugin.ts'
+import { registerProtectionMetric } from '../src/server/k0s/monitor.ts'
 import { registerSharedUrlMetrics } from '../src/server/shared-url-monitor.ts'
-import { FINDINGS } from '../src/status/finding-table.ts'
-import type { FindingRow } from '../src/status/finding-table.ts'
-import { createMetrics, registerClusterMetrics } from '../src/status/metrics.ts'
 import { withTeardown } from '../test/bench/benchmark.ts'
 import { createTestApp } from '../test/support/app.ts'
 import { OPENAPI_FILE, WITH_FENCE_ROUTES } from '../test/support/openapi.ts'
 
 export const PAGES = ['docs/reference.md', 'docs/metrics.md'].map(name => join(import.meta.dirname, '..', name))
-export const FINDING_CODES_FILE = join(import.meta.dirname, '..', 'src/api/finding-codes.ts')
+export const FINDING_CODES_FILE = join(import.meta.dirname, '..', 'src/api/schemas/finding-codes.ts')
 
 const metrics = createMetrics()
 registerClusterMetrics(metrics.registry, { latest: () => undefined, outage: () => undefined })
@@ -87,11 +87,11 @@ export async function renderOpenApi (): Promise<string> {
   })
 }
 
-/** Returns the source of src/api/finding-codes.ts. */
+/** Returns the source of src/api/schemas/finding-codes.ts. */
 export function renderFindingCodes (): string {
   const codes = Object.keys(FINDINGS).map(code => `'${code}'`).join(', ')
   return `/**
- * Generated from src/status/finding-table.ts by \`npm run docs\`. The schemas use this copy, because
+ * Generated from src/api/status/finding-table.ts by \`npm run docs\`. The schemas use this copy, because
  * \`lockkeeper join\` loads them, and needs none of the table's text.
  */
 export const FINDING_CODES = [

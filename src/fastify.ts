@@ -5,7 +5,7 @@
  */
 import type { FastifyPluginAsync, FastifyRequest } from 'fastify'
 import fp from 'fastify-plugin'
-import { embedJoinApi } from './embedded/embed.ts'
+import { embedJoinApi } from './server/embedded/embed.ts'
 
 /**
  * Who has sent a request.

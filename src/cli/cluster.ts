@@ -6,19 +6,19 @@ import { describeOutage } from '../admission/responses.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { startViewCache } from '../admission/view.ts'
-import { ballotPath } from '../bootstrap/election/ballot-file.ts'
+import { ballotPath } from '../cluster/bootstrap/election/ballot-file.ts'
 import { resolveSettings, toPolicy } from '../config/settings.ts'
-import type { DoctorContext } from '../doctor/context.ts'
 import { loadEtcdOptions, toAdmissionDeps, withEtcd } from '../etcd/connect.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
-import { CHECK_JOURNALS, QUORUM_RUNBOOK } from '../k0s/runbooks.ts'
-import { isGuardInstalled, readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CallOptions, Store } from '../lib/etcd.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import { readMemberFile } from '../member/state/member-file.ts'
 import { isLinkLost, LOST_LINK_HINT } from '../platforms/systemd/packages.ts'
 import { findBindingBlocker } from '../server/binding.ts'
+import { CHECK_JOURNALS, QUORUM_RUNBOOK } from '../server/k0s/runbooks.ts'
+import { isGuardInstalled, readK0sUnit } from '../server/k0s/unit.ts'
+import type { DoctorContext } from './doctor/context.ts'
 import type { LocalNode } from './node.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
 import type { Target } from './target.ts'
@@ -81,7 +81,7 @@ function reportMismatch (connection: EtcdConnection): void {
 /** @throws LockkeeperError if this host has a k0s controller that is down for a cause of its own */
 async function requireK0sUp (): Promise<void> {
   if (await readK0sUnit() === undefined) return
-  const { diagnoseK0s } = await import('../guard/diagnosis.ts')
+  const { diagnoseK0s } = await import('../platforms/k0s/diagnosis.ts')
   const finding = await diagnoseK0s()
   if (finding !== undefined) throw new LockkeeperError(`cannot locate etcd: ${finding.message} ${finding.remediation}`)
 }

@@ -1,10 +1,10 @@
 /** Applies `--k0s`, which takes the values of other options from the local k0s controller. */
 import type { Command } from 'commander'
-import { readK0sConfig } from '../k0s/config.ts'
-import type { K0sConfig } from '../k0s/config.ts'
-import { findMissingK0sFile, listK0sDefaults } from '../k0s/defaults.ts'
-import type { OptionGroup } from '../k0s/defaults.ts'
 import { pollUntil } from '../lib/poll.ts'
+import { readK0sConfig } from '../server/k0s/config.ts'
+import type { K0sConfig } from '../server/k0s/config.ts'
+import { findMissingK0sFile, listK0sDefaults } from '../server/k0s/defaults.ts'
+import type { OptionGroup } from '../server/k0s/defaults.ts'
 import { setOptionIfUnset } from './config-file.ts'
 import { isOptionSet } from './switches.ts'
 

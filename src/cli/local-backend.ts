@@ -1,4 +1,4 @@
-import { openMemberBackend } from '../node/backend.ts'
+import { openMemberBackend } from '../cluster/node/backend.ts'
 import type { Backend } from '../server/backend.ts'
 import type { Lifecycle } from '../server/context.ts'
 import { environment } from './environment.ts'

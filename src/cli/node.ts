@@ -10,11 +10,11 @@ import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { readKnownServers, readSavedSettings } from '../member/state/cluster-cache.ts'
 import { MemberDir } from '../member/state/directory.ts'
 import { readMemberInventory, selectActiveMember } from '../member/state/inventory.ts'
+import { caKeyFile, hasCaKeys, trustedCaFile } from '../pki/trust/layout.ts'
 import { readRosterIdentity } from '../server/roster.ts'
 import { readServerFile } from '../server/server-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { readSettingsFile } from '../server/settings-file.ts'
-import { caKeyFile, hasCaKeys, trustedCaFile } from '../trust/layout.ts'
 import { printWarning } from './output/warnings.ts'
 
 export interface LocalNode

@@ -1,11 +1,11 @@
 /** Reads what the commands for a member take besides options: the join token and the etcd flags. */
 import { stat } from 'node:fs/promises'
 import { Command } from 'commander'
+import { decodeJoinToken } from '../api/tokens/join-token.ts'
+import type { JoinToken } from '../api/tokens/join-token.ts'
 import type { JoinFlags } from '../config/options.ts'
 import { readOptionFile } from '../etcd/client/credentials.ts'
 import { MemberUsageError } from '../member/errors.ts'
-import { decodeJoinToken } from '../tokens/join-token.ts'
-import type { JoinToken } from '../tokens/join-token.ts'
 import { readSecret } from './stdin.ts'
 
 /** Precedes a token that was saved as a line for a shell, PowerShell or an environment file. */

@@ -1,11 +1,11 @@
 /** Chooses the platform of the member that a command applies to. Code below src/cli/ never asks where it runs. */
 import { basename, dirname } from 'node:path'
+import type { Restarter } from '../cluster/plan/restarter.ts'
 import type { Platform } from '../member/platform.ts'
 import type { Remedies } from '../member/remedies.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import { serverMemberDir } from '../member/state/discovery.ts'
 import { isRunByProgram } from '../member/state/program-marker.ts'
-import type { Restarter } from '../plan/restarter.ts'
 import { libraryCommandPlatform } from '../platforms/library/command-platform.ts'
 import { processPlatform, START_SERVE } from '../platforms/process/platform.ts'
 import { isServiceDir, SYSTEMD_REMEDIES, systemdPlatform } from '../platforms/systemd/platform.ts'

@@ -3,10 +3,11 @@ import { existsSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { Command } from 'commander'
+import type { RestoreHost } from '../cluster/restore/host.ts'
+import { notStandalone } from '../cluster/restore/source.ts'
 import type { ConfigValues } from '../config/file.ts'
 import { defaultDataDir, runOptions } from '../config/options.ts'
 import type { RunFlags } from '../config/options.ts'
-import { readK0sUnit } from '../k0s/unit.ts'
 import { isLocked } from '../lib/directory-lock.ts'
 import * as durable from '../lib/durable.ts'
 import { UsageError } from '../lib/errors.ts'
@@ -20,8 +21,7 @@ import { openSystemdHost } from '../platforms/systemd/restore.ts'
 import { mergeConfig, readServiceConfig } from '../platforms/systemd/service-config.ts'
 import { hasSystemd } from '../platforms/systemd/systemctl.ts'
 import { configPath, isInstalled } from '../platforms/systemd/units.ts'
-import type { RestoreHost } from '../restore/host.ts'
-import { notStandalone } from '../restore/source.ts'
+import { readK0sUnit } from '../server/k0s/unit.ts'
 import { serverFilePath } from '../server/server-file.ts'
 import { formatRunCommand, listRunOptions } from './commands/init.ts'
 import { parseMemberConfig, readMemberServerOptions } from './commands/install.ts'
@@ -193,7 +193,7 @@ async function becomeOwner (nodeDir: string, file: string | undefined): Promise<
   const hasOtherOwner = isRoot() && findPathOwner(stateFile).kind === 'user'
   const needsOpening = hasOtherOwner && file !== undefined && file !== '-' && existsSync(file)
   // The owner may not be allowed to read this program's files, and the restore ends with a backup.
-  await import('../backup/create.ts')
+  await import('../cluster/backup/create.ts')
   const openedFile = needsOpening ? await open(file) : undefined
   dropPrivilegesFor(stateFile)
   return openedFile

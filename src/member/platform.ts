@@ -3,8 +3,8 @@
  * and passes it down, so no other module asks where it runs.
  */
 import type { ClusterView } from '../admission/rules/types.ts'
-import type { UnratedFinding } from '../status/findings.ts'
-import type { AbsenceAdvisor } from '../status/voter-findings.ts'
+import type { UnratedFinding } from '../api/status/findings.ts'
+import type { AbsenceAdvisor } from '../api/status/voter-findings.ts'
 import type { FenceNotice } from './api/fence-schemas.ts'
 import type { Remedies } from './remedies.ts'
 import type { MemberDir } from './state/directory.ts'

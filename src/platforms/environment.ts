@@ -3,13 +3,13 @@
  * once. On a host, `cli/platform.ts` then chooses a platform for each member.
  */
 import type { FastifyBaseLogger } from 'fastify'
+import type { Finding } from '../api/status/findings.ts'
+import type { RestoreHost } from '../cluster/restore/host.ts'
 import type { RunFlags } from '../config/options.ts'
 import { UsageError } from '../lib/errors.ts'
 import type { Message } from '../lib/message.ts'
 import type { Platform } from '../member/platform.ts'
 import type { MemberDir } from '../member/state/directory.ts'
-import type { RestoreHost } from '../restore/host.ts'
-import type { Finding } from '../status/findings.ts'
 
 export interface Environment {
   /** True if it runs exactly one node, which needs no command to start. A host can have any number, or none. */

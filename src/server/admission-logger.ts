@@ -1,8 +1,8 @@
 import type { FastifyBaseLogger } from 'fastify'
 import { JOIN_STEPS } from '../admission/ports.ts'
 import type { AdmissionLogger } from '../admission/ports.ts'
+import type { MetricsRecorder } from '../api/status/metrics.ts'
 import { hexId } from '../lib/etcd.ts'
-import type { MetricsRecorder } from '../status/metrics.ts'
 
 /** Creates the logger for the admission core, which also records each join step in the metrics. */
 export function createAdmissionLogger (logger: FastifyBaseLogger, metrics: MetricsRecorder): AdmissionLogger {

@@ -14,7 +14,7 @@ import { validateKeyPair } from '../pki/key-pair.ts'
 import { ensureLeaf, localNames } from '../pki/leaf.ts'
 import { watchRenewals } from '../pki/renewal.ts'
 import { replaceCertificate } from '../pki/tls.ts'
-import type { ServerPki } from '../trust/server-pki.ts'
+import type { ServerPki } from '../pki/trust/server-pki.ts'
 import type { StartupContext } from './context.ts'
 import { apiCertificateFiles } from './server-file.ts'
 

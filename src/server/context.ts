@@ -1,8 +1,8 @@
 import { setMaxListeners } from 'node:events'
 import type { FastifyBaseLogger } from 'fastify'
+import type { Metrics, MetricsRecorder } from '../api/status/metrics.ts'
 import type { ServeFlags } from '../config/options.ts'
 import type { Settings } from '../config/settings.ts'
-import type { Metrics, MetricsRecorder } from '../status/metrics.ts'
 
 /** The server's options, and the hooks that tie a component to its lifetime. */
 export interface Lifecycle {

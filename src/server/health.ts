@@ -1,6 +1,6 @@
-import { requestUnverified } from '../api/http.ts'
-import type { HttpResponse } from '../api/http.ts'
-import { FOREIGN_RESPONDER_MESSAGES, identifyResponder, REASON_HEADER } from '../api/identify.ts'
+import { requestUnverified } from '../api/client/http.ts'
+import type { HttpResponse } from '../api/client/http.ts'
+import { FOREIGN_RESPONDER_MESSAGES, identifyResponder, REASON_HEADER } from '../api/client/identify.ts'
 import type { Result } from '../lib/result.ts'
 import { readServerFile } from './server-file.ts'
 

@@ -2,9 +2,9 @@
 import { Gauge } from 'prom-client'
 import type { Registry } from 'prom-client'
 import type { ViewSource } from '../admission/responses.ts'
+import { diagnoseNamesake, readServingId, surveySharedUrl } from '../api/status/shared-url.ts'
 import { systemClock } from '../lib/clock.ts'
 import { repeatEvery } from '../lib/poll.ts'
-import { diagnoseNamesake, readServingId, surveySharedUrl } from '../status/shared-url.ts'
 import type { StartupContext } from './context.ts'
 
 /** Keeps the handshakes away from the start, when joiners are waiting. */

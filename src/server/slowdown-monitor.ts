@@ -1,10 +1,10 @@
 /** Keeps the history that shows why a cluster is slow, which a command that has just started does not have. */
 import type { AdmissionService } from '../admission/start.ts'
 import { MAX_SLOWDOWNS } from '../admission/state/codec.ts'
+import { diagnoseSlowdown } from '../api/status/slowdown-findings.ts'
+import { detectSlowdowns, HISTORY_MS, slowdownSubject } from '../api/status/slowdowns.ts'
+import type { Sample } from '../api/status/slowdowns.ts'
 import type { Logger } from '../lib/logger.ts'
-import { diagnoseSlowdown } from '../status/slowdown-findings.ts'
-import { detectSlowdowns, HISTORY_MS, slowdownSubject } from '../status/slowdowns.ts'
-import type { Sample } from '../status/slowdowns.ts'
 
 /** Also limits the writes to etcd, which happen only while something is slow. */
 const MIN_SAMPLE_INTERVAL_MS = 5_000

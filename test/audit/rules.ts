@@ -1,7 +1,7 @@
 /** Judges what the audit has observed. These functions perform no I/O, and know hosts by their names. */
-import type { FindingCode } from '../../src/api/finding-codes.ts'
+import type { FindingCode } from '../../src/api/schemas/finding-codes.ts'
+import type { Finding } from '../../src/api/status/findings.ts'
 import { ERROR_PREFIX, EXIT } from '../../src/lib/errors.ts'
-import type { Finding } from '../../src/status/findings.ts'
 
 /** These need an operator although the cluster works: its data has diverged, or it is about to reject writes. */
 const ERRORS_OF_A_WHOLE_CLUSTER: readonly FindingCode[] = ['SplitBrain', 'QuotaAlmostFull']

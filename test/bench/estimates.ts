@@ -1,5 +1,5 @@
 /** Compares the waits that the status page would show with the real waits, while six controllers join at once. */
-import type { AdmissionStatus } from '../../src/api/schemas.ts'
+import type { AdmissionStatus } from '../../src/api/schemas/schemas.ts'
 import { startCluster } from '../support/etcd.ts'
 import { createViewerToken } from '../support/server.ts'
 import { repeatInBackground } from '../support/until.ts'

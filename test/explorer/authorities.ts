@@ -1,14 +1,14 @@
 /** Calls the rules that parse certificates or check signatures. They are slow, so each result is kept. */
+import { classifyCaChange } from '../../src/cluster/restore/rotation.ts'
+import type { CaChange } from '../../src/cluster/restore/rotation.ts'
+import { decideRestore, NO_ARBITER_FACTS } from '../../src/cluster/restore/rules.ts'
 import { isAuthenticNotice, signNotice } from '../../src/member/fencing/notice.ts'
 import { supersede } from '../../src/member/fencing/orders.ts'
 import { carryOverRecord, isAuthenticRecord, signRecord } from '../../src/member/fencing/records.ts'
 import type { FenceRecord } from '../../src/member/fencing/records.ts'
 import { createCa, crossSignCa, fingerprint } from '../../src/pki/certificates.ts'
-import { classifyCaChange } from '../../src/restore/rotation.ts'
-import type { CaChange } from '../../src/restore/rotation.ts'
-import { decideRestore, NO_ARBITER_FACTS } from '../../src/restore/rules.ts'
-import { chooseRestoredTrust, NO_TRUST, selectClusterPki, updateRetired } from '../../src/trust/trust.ts'
-import type { Authority, Trust } from '../../src/trust/trust.ts'
+import { chooseRestoredTrust, NO_TRUST, selectClusterPki, updateRetired } from '../../src/pki/trust/trust.ts'
+import type { Authority, Trust } from '../../src/pki/trust/trust.ts'
 import { isRotating, TRUSTS } from './trust.ts'
 import type { CaName, TrustName } from './trust.ts'
 
@@ -43,7 +43,7 @@ export interface RestoredTrust {
   readonly caChange: CaChange
 }
 
-/** Models `chooseCas` in src/restore/new-member.ts. `ownName` is undefined on a host without a member. */
+/** Models `chooseCas` in src/cluster/restore/new-member.ts. `ownName` is undefined on a host without a member. */
 export const chooseCas = memoize((sourceName: TrustName, ownName: TrustName | undefined): RestoredTrust => {
   const source = toTrust(sourceName)
   const own = ownName === undefined ? NO_TRUST : toTrust(ownName)

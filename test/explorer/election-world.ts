@@ -3,8 +3,8 @@
  *
  * A poll reaches any subset of the hosts. That stands for partitions, lost responses, stale DNS and hosts that are off.
  */
-import { decideElection, resumeBallot } from '../../src/bootstrap/election/rules.ts'
-import type { ElectionFacts, InitStep, Sighting, StoredBallot } from '../../src/bootstrap/election/rules.ts'
+import { decideElection, resumeBallot } from '../../src/cluster/bootstrap/election/rules.ts'
+import type { ElectionFacts, InitStep, Sighting, StoredBallot } from '../../src/cluster/bootstrap/election/rules.ts'
 import type { Random } from '../sim/engine.ts'
 
 const ELECTION_ID = 'election'

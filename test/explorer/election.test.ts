@@ -1,14 +1,14 @@
 import t from 'tap'
-import { decideElection, decideInit, listHosts } from '../../src/bootstrap/election/rules.ts'
-import type { Ballot, ElectionFacts, Sighting, Statement } from '../../src/bootstrap/election/rules.ts'
+import { decideElection, decideInit, listHosts } from '../../src/cluster/bootstrap/election/rules.ts'
+import type { Ballot, ElectionFacts, Sighting, Statement } from '../../src/cluster/bootstrap/election/rules.ts'
 import { Random } from '../sim/engine.ts'
 import { IS_FULL_EXPLORATION } from '../support/exploration.ts'
-import type { ElectionRules, Scope } from './election-world.ts'
 import {
   COMPLETES, exploreElections, KNOWN_CLUSTER, NEEDS_N, NO_RIVAL, OBEYS_BLOCKERS, ONE_CLUSTER, REFRESH_HELPS,
   walkElection, WITHIN_WINDOW
 } from './election.ts'
 import type { Exploration } from './election.ts'
+import type { ElectionRules, Scope } from './election-world.ts'
 import { formatHistory } from './explore.ts'
 
 const ALL_FAULTS = ['crash', 'delay', 'wipe', 'clone', 'loseData', 'clock'] as const

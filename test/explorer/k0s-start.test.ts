@@ -1,6 +1,6 @@
 import t from 'tap'
-import type { K0sInstallFacts } from '../../src/guard/install-rules.ts'
-import type { K0sStartFacts } from '../../src/guard/rules.ts'
+import type { K0sInstallFacts } from '../../src/platforms/k0s/install-rules.ts'
+import type { K0sStartFacts } from '../../src/platforms/k0s/rules.ts'
 import {
   exploreStarts, FIRST_STARTS, INSTALLS, JOINS, KEEPS_CA, KEEPS_DATA, KEEPS_MEMBER, MEMBER_STARTS, ONE_CLUSTER, RULES,
   STARTS_OVER, SURVIVES_K0SCTL

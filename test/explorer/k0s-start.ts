@@ -6,12 +6,12 @@
  *
  * The guard's and the installer's decisions, and the records, are production code.
  */
-import { decideK0sInstall } from '../../src/guard/install-rules.ts'
-import type { K0sInstallDecision } from '../../src/guard/install-rules.ts'
-import { decideK0sStart, recordStart, takesCaAsProofOfJoin } from '../../src/guard/rules.ts'
-import type { EtcdData, K0sStartFacts } from '../../src/guard/rules.ts'
-import { recordVoter } from '../../src/k0s/record-rules.ts'
-import type { JoinTokenState, K0sSetup, StartRecord } from '../../src/k0s/record-rules.ts'
+import { decideK0sInstall } from '../../src/platforms/k0s/install-rules.ts'
+import type { K0sInstallDecision } from '../../src/platforms/k0s/install-rules.ts'
+import { decideK0sStart, recordStart, takesCaAsProofOfJoin } from '../../src/platforms/k0s/rules.ts'
+import type { EtcdData, K0sStartFacts } from '../../src/platforms/k0s/rules.ts'
+import { recordVoter } from '../../src/server/k0s/record-rules.ts'
+import type { JoinTokenState, K0sSetup, StartRecord } from '../../src/server/k0s/record-rules.ts'
 
 export const ONE_CLUSTER = 'the controller never creates a second cluster'
 export const KEEPS_DATA = 'the data of a voter is never moved or overwritten'

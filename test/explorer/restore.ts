@@ -1,11 +1,11 @@
 /** Models `lockkeeper restore` in three steps: it stages a cluster, starts it, and checks that it is the only one. */
+import { listLineage, selectHistory } from '../../src/cluster/restore/copy-rules.ts'
+import type { ClusterTraits } from '../../src/cluster/restore/copy-rules.ts'
+import { listForeignIds, NO_ARBITER_FACTS } from '../../src/cluster/restore/rules.ts'
+import type { RestoreConsent, RestoreFacts, Rival } from '../../src/cluster/restore/rules.ts'
 import { isOutsideRelease } from '../../src/platforms/kubernetes/pod.ts'
 import { assessRelease } from '../../src/platforms/kubernetes/restore-rules.ts'
 import type { ReleaseFacts } from '../../src/platforms/kubernetes/restore-rules.ts'
-import { listLineage, selectHistory } from '../../src/restore/copy-rules.ts'
-import type { ClusterTraits } from '../../src/restore/copy-rules.ts'
-import { listForeignIds, NO_ARBITER_FACTS } from '../../src/restore/rules.ts'
-import type { RestoreConsent, RestoreFacts, Rival } from '../../src/restore/rules.ts'
 import { chooseSigning } from './authorities.ts'
 import { chooseCluster, fenceByCommand, findMember, issueNotices, sendOrders } from './fencing.ts'
 import { listRestatedIdle } from './pods.ts'
@@ -196,7 +196,7 @@ interface Plan extends Pick<Data, 'published' | 'trust'> {
   readonly origin: Origin
 }
 
-/** Models `buildSpec` in src/restore/plan.ts. */
+/** Models `buildSpec` in src/cluster/restore/plan.ts. */
 function planRestore (
   rules: Rules, source: Source, local: Data | undefined, known: readonly KnownTarget[], facts: Facts
 ): Plan {

@@ -1,9 +1,9 @@
 /** Models `cert rotate-ca`. A member's progress in etcd is what it trusts now: none is late, and none outlives it. */
 import type { RotationView } from '../../src/admission/rules/rotation.ts'
+import { findAbandonBlocker, findFinishBlocker } from '../../src/cluster/rotation/rules.ts'
 import { memberId } from '../../src/lib/etcd.ts'
 import type { Member as EtcdMember } from '../../src/lib/etcd.ts'
 import { decideSettlement } from '../../src/member/rotation/settlement.ts'
-import { findAbandonBlocker, findFinishBlocker } from '../../src/rotation/rules.ts'
 import { listReportedIds } from './alerts.ts'
 import { findMember } from './fencing.ts'
 import type { Rules } from './rules.ts'

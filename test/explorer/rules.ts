@@ -1,16 +1,16 @@
 /** The decisions that the explorer takes as a parameter. */
+import { listTargets } from '../../src/cluster/restore/choices.ts'
+import { decideCopy } from '../../src/cluster/restore/copy-rules.ts'
+import { decideFinish, decideRestore, findRivals } from '../../src/cluster/restore/rules.ts'
+import { decideStart } from '../../src/cluster/rotation/rules.ts'
 import type { NoticeOutcome } from '../../src/member/fencing/client.ts'
 import { judgeStop } from '../../src/member/fencing/evidence.ts'
 import { assessService, decideFence, supersedeEarlierRestore } from '../../src/member/fencing/rules.ts'
+import { listServiceCas, listSigners, selectServiceKey } from '../../src/pki/trust/trust.ts'
 import { canTakeClaim } from '../../src/platforms/kubernetes/restore-rules.ts'
 import {
   decideClaimFence, decidePodStart, decideRunningPod, isOwnMember
 } from '../../src/platforms/kubernetes/rules.ts'
-import { listTargets } from '../../src/restore/choices.ts'
-import { decideCopy } from '../../src/restore/copy-rules.ts'
-import { decideFinish, decideRestore, findRivals } from '../../src/restore/rules.ts'
-import { decideStart } from '../../src/rotation/rules.ts'
-import { listServiceCas, listSigners, selectServiceKey } from '../../src/trust/trust.ts'
 import { carryOver, chooseCas, hasCaMismatch } from './authorities.ts'
 import { isRotating, toStandIn } from './trust.ts'
 import type { TrustName } from './trust.ts'

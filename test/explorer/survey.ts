@@ -1,7 +1,7 @@
-/** Models src/restore/survey.ts: what a restore can find out from the node on which it runs. */
+/** Models src/cluster/restore/survey.ts: what a restore can find out from the node on which it runs. */
+import type { SurveyedCluster } from '../../src/cluster/restore/survey.ts'
 import type { FenceNotice } from '../../src/member/api/fence-schemas.ts'
 import { findSupersedingNotice, listNotices } from '../../src/platforms/kubernetes/rules.ts'
-import type { SurveyedCluster } from '../../src/restore/survey.ts'
 import { reportNotices } from './fencing.ts'
 import { canConnect, currentCa, isRotating, toStandIn, TRUSTS } from './trust.ts'
 import type { TrustName } from './trust.ts'

@@ -3,7 +3,7 @@
  *
  * The rules that only pass CAs along get the stand-ins from here. authorities.ts calls the others with real CAs.
  */
-import type { Authority } from '../../src/trust/trust.ts'
+import type { Authority } from '../../src/pki/trust/trust.ts'
 
 export type CaName = 'old' | 'new'
 

@@ -1,7 +1,7 @@
 /** Enables etcd's authentication, as a pod does with the chart's root password, or an operator at any time. */
 import { join } from 'node:path'
 import t from 'tap'
-import { disableAuth, enableAuth } from '../../src/bootstrap/auth.ts'
+import { disableAuth, enableAuth } from '../../src/cluster/bootstrap/auth.ts'
 import { createEndpoint } from '../../src/etcd/client/endpoint.ts'
 import type { Endpoint } from '../../src/etcd/client/endpoint.ts'
 import { createCa, issueCertificate, MEMBER_PROFILE } from '../../src/pki/certificates.ts'

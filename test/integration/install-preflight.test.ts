@@ -1,7 +1,7 @@
 /** Tests the installer's preflight checks that need an etcd binary. */
 import t from 'tap'
+import type { PlanEvent } from '../../src/cluster/plan/context.ts'
 import { createCa } from '../../src/pki/certificates.ts'
-import type { PlanEvent } from '../../src/plan/context.ts'
 import { checkCanJoin } from '../../src/platforms/systemd/preflight/join.ts'
 import { findTestEtcd } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'

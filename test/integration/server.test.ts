@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { connect } from 'node:tls'
 import t from 'tap'
-import type { AdmissionStatus } from '../../src/api/schemas.ts'
+import type { AdmissionStatus } from '../../src/api/schemas/schemas.ts'
 import { findFreePort } from '../../src/member/etcd/free-port.ts'
 import { freeUrl } from '../support/free-url.ts'
 import {

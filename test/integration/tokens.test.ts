@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
-import { decodeJoinToken, encodeJoinToken } from '../../src/tokens/join-token.ts'
+import { decodeJoinToken, encodeJoinToken } from '../../src/api/tokens/join-token.ts'
 import { answerPrompt } from '../support/prompt.ts'
 import { commandLine, createJoinToken, lockkeeper, startServer, temporaryDirectory } from '../support/server.ts'
 

@@ -7,9 +7,9 @@
  */
 import t from 'tap'
 import type { Test } from 'tap'
-import type { FindingCode } from '../../src/api/finding-codes.ts'
+import type { FindingCode } from '../../src/api/schemas/finding-codes.ts'
+import type { Finding } from '../../src/api/status/findings.ts'
 import { errorMessage } from '../../src/lib/errors.ts'
-import type { Finding } from '../../src/status/findings.ts'
 import { buildWorkload } from '../soak/workload.ts'
 import { until } from '../support/until.ts'
 import {

@@ -57,7 +57,7 @@ function compile (file: string, contents: string, inject: string[] = []): (t?: T
     stdin: { contents, loader: 'ts', resolveDir: resolve(dirname(file)) },
     inject, bundle: true, packages: 'external', platform: 'node', format: 'cjs', write: false,
     // The status page locates its assets when it is imported.
-    define: { 'import.meta.url': JSON.stringify(pathToFileURL('src/status-page/').href) }
+    define: { 'import.meta.url': JSON.stringify(pathToFileURL('src/api/page/').href) }
   })
   const evaluate = compileFunction(bundle!.text, ['module', 'require']) as (module: object, require: unknown) => void
   const require = createRequire(resolve(file))

@@ -1,9 +1,9 @@
 /** Injects process, host and network faults into a run. Faults in individual RPCs are in endpoint.ts. */
 import type { Alarm, JoinRequest, Pause } from '../../src/admission/rules/types.ts'
 import { PAUSE_KEY } from '../../src/admission/state/pause.ts'
-import { awaitHealthyCluster, DefragError } from '../../src/defrag/guard.ts'
-import type { Run } from '../../src/defrag/guard.ts'
-import type { Defragmenter } from '../../src/defrag/ports.ts'
+import { awaitHealthyCluster, DefragError } from '../../src/cluster/defrag/guard.ts'
+import type { Run } from '../../src/cluster/defrag/guard.ts'
+import type { Defragmenter } from '../../src/cluster/defrag/ports.ts'
 import { KEY_PREFIX } from '../../src/etcd/client/txn-codec.ts'
 import { isStarted, ok } from '../../src/lib/etcd.ts'
 import type { MemberId } from '../../src/lib/etcd.ts'

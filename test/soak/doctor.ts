@@ -1,6 +1,6 @@
 /** Runs `lockkeeper doctor`, and checks its verdict against the observed state. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Finding as DoctorFinding } from '../../src/status/findings.ts'
+import type { Finding as DoctorFinding } from '../../src/api/status/findings.ts'
 import { findDisagreement, parseDoctorReport } from '../audit/rules.ts'
 import type { DoctorReport } from '../audit/rules.ts'
 import type { Machine } from '../support/machines.ts'

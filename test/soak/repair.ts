@@ -1,6 +1,6 @@
 /** An operator who does what `doctor` prints, and follows the runbooks only where it refers to them. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { FindingCode } from '../../src/api/finding-codes.ts'
+import type { FindingCode } from '../../src/api/schemas/finding-codes.ts'
 import type { Machine } from '../support/machines.ts'
 import { rotateCas } from './commands.ts'
 import { checkDoctor, formatDiagnosis } from './doctor.ts'

@@ -1,6 +1,6 @@
 /** Judges the state of the hosts after a round. These functions perform no I/O, and know hosts by their names. */
-import type { FindingCode } from '../../src/api/finding-codes.ts'
-import type { Finding } from '../../src/status/findings.ts'
+import type { FindingCode } from '../../src/api/schemas/finding-codes.ts'
+import type { Finding } from '../../src/api/status/findings.ts'
 import { findJson } from '../audit/rules.ts'
 import type { Interval, Member, Operation } from './history.ts'
 import { canFormQuorum, wasWritable } from './rules.ts'

@@ -1,10 +1,10 @@
 /** Three etcd voters and two servers, as in docker-compose.yml, but as local processes. */
 import { Agent } from 'node:https'
+import { decodeJoinToken } from '../../src/api/tokens/join-token.ts'
+import type { JoinToken } from '../../src/api/tokens/join-token.ts'
 import { createCa, issueCertificate } from '../../src/pki/certificates.ts'
 import { pairPaths } from '../../src/pki/discovery.ts'
 import { writePair } from '../../src/pki/files.ts'
-import { decodeJoinToken } from '../../src/tokens/join-token.ts'
-import type { JoinToken } from '../../src/tokens/join-token.ts'
 import { startCluster, startMember } from './etcd.ts'
 import type { Teardown } from './etcd.ts'
 import { PREFIX } from './foreign-app.ts'

@@ -3,11 +3,11 @@ import { once } from 'node:events'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import type { Test } from 'tap'
+import type { JoinToken } from '../../src/api/tokens/join-token.ts'
 import type { ApiResponse } from '../../src/member/api/client.ts'
 import { parseDryRun, parseProblem } from '../../src/member/api/responses.ts'
 import type { DryRunBody } from '../../src/member/api/responses.ts'
 import { createCa, issueCertificate } from '../../src/pki/certificates.ts'
-import type { JoinToken } from '../../src/tokens/join-token.ts'
 
 export type RequestKind = 'dry-run' | 'join' | 'delete'
 

@@ -4,11 +4,11 @@
  */
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { decodeJoinToken, encodeJoinToken } from '../../src/api/tokens/join-token.ts'
 import { hostAddresses } from '../../src/lib/net.ts'
 import { issueCertificate } from '../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../src/pki/certificates.ts'
 import { writePair } from '../../src/pki/files.ts'
-import { decodeJoinToken, encodeJoinToken } from '../../src/tokens/join-token.ts'
 import { startMember } from './etcd.ts'
 import type { EtcdTls, MemberOptions, Teardown, TestMember } from './etcd.ts'
 import { freeUrl } from './free-url.ts'

@@ -1,8 +1,8 @@
 /** The committed OpenAPI document, which has every route of a standalone server. */
 import { join } from 'node:path'
-import type { AppOptions } from '../../src/app.ts'
 import { fenceRoutes } from '../../src/member/fencing/plugin.ts'
 import type { FenceRoutesOptions } from '../../src/member/fencing/plugin.ts'
+import type { AppOptions } from '../../src/server/app.ts'
 
 export const OPENAPI_FILE = join(import.meta.dirname, '..', '..', 'docs', 'openapi.json')
 

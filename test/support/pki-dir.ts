@@ -1,7 +1,7 @@
 import { readPair, writePair, writePublic, writeSecret } from '../../src/pki/files.ts'
-import { clusterCaFiles, etcdCaFiles, serviceAccountFiles } from '../../src/trust/layout.ts'
-import { createClusterPki } from '../../src/trust/pki-dir.ts'
-import type { ClusterPki } from '../../src/trust/trust.ts'
+import { clusterCaFiles, etcdCaFiles, serviceAccountFiles } from '../../src/pki/trust/layout.ts'
+import { createClusterPki } from '../../src/pki/trust/pki-dir.ts'
+import type { ClusterPki } from '../../src/pki/trust/trust.ts'
 
 /** Creates a PKI directory in k0s's layout, or loads it if it already exists. */
 export async function ensurePkiDir (pkiDir: string): Promise<ClusterPki> {

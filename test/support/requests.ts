@@ -1,6 +1,6 @@
 /** Fixtures and request helpers for tests that use `createTestApp`. */
 import type { FastifyInstance } from 'fastify'
-import type { JoinRequestBody, JoinResponse } from '../../src/api/schemas.ts'
+import type { JoinRequestBody, JoinResponse } from '../../src/api/schemas/schemas.ts'
 import { memberIdFromHex } from '../../src/lib/etcd.ts'
 import { markStarted } from './fake-cluster.ts'
 import type { FakeCluster } from './fake-cluster.ts'

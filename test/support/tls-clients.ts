@@ -4,7 +4,7 @@
  *
  * Arguments: the server's URL, the URL of an HTTP proxy, a PEM CA, and a kubeconfig for the server.
  */
-import { requestVerified } from '../../src/api/http.ts'
+import { requestVerified } from '../../src/api/client/http.ts'
 import { connectKubernetes } from '../../src/lib/kubernetes.ts'
 import { fetchFile } from '../../src/member/etcd/fetch-file.ts'
 

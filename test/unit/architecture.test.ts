@@ -1,29 +1,35 @@
 /** Enforces the dependency rules in docs/architecture.md. Type-only and dynamic imports count too. */
 import { readdirSync, readFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { dirname, join, relative } from 'node:path'
 import t from 'tap'
 
 const ROOT = join(import.meta.dirname, '..', '..')
 
-/** The join API. Each layer may import only from itself and from those before it. */
+/** The folders of src/, in the order in which they may import each other. A folder imports only those before it. */
+const FOLDERS = ['lib', 'pki', 'admission', 'config', 'etcd', 'api', 'server', 'member', 'cluster', 'platforms', 'cli']
+
+function within (folder: string, parts: readonly string[]): string[] {
+  return parts.map(part => `src/${folder}/${part}`)
+}
+
+/** The join API, with the order inside its folders. A file belongs to the longest path that it starts with. */
 const CORE_LAYERS = [
-  'src/lib/', 'src/pki/', 'src/trust/', 'src/admission/', 'src/config/', 'src/etcd/', 'src/tokens/', 'src/api/',
-  'src/status/', 'src/clients/', 'src/status-page/', 'src/http/', 'src/plugins/', 'routes/', 'src/join-api.ts',
-  'src/app.ts', 'src/server/', 'src/embedded/', 'src/fastify.ts', 'src/k0s/', 'src/core.ts'
+  'src/lib/', ...within('pki', ['', 'trust/']), 'src/admission/', 'src/config/', 'src/etcd/',
+  ...within('api', [
+    'tokens/', 'schemas/', 'client/', 'status/', 'status/client-certificates/', 'page/', 'limits/', 'plugins/', 'join/'
+  ]),
+  'routes/', ...within('server', ['join-api.ts', 'app.ts', '', 'embedded/', 'k0s/', 'core.ts']), 'src/fastify.ts'
 ]
-/** The parts of `member/`, in the same sense. */
-const MEMBER_LAYERS = [
-  'errors.ts', 'events.ts', 'remedies.ts', 'api/', 'storage/', 'state/', 'platform.ts', 'etcd/',
-  'fencing/', 'identity/', 'certificates/', 'rotation/', 'sync/', 'leave/', 'join/'
-].map(part => `src/member/${part}`)
-/** What acts on a whole cluster, or combines a member with a server. */
-const OPERATIONS = ['plan/', 'rotation/', 'backup/', 'erasure/', 'bootstrap/', 'node/', 'restore/']
-  .map(operation => `src/${operation}`)
-const PLATFORMS = ['systemd/', 'process/', 'kubernetes/', 'library/'].map(platform => `src/platforms/${platform}`)
 /** The core comes first, so it can be read without the rest. */
 const LAYERS = [
-  ...CORE_LAYERS, ...MEMBER_LAYERS, ...OPERATIONS, ...PLATFORMS, 'src/guard/', 'src/defrag/', 'src/doctor/',
-  'src/client.ts', 'src/cli/'
+  ...CORE_LAYERS,
+  ...within('member', [
+    'errors.ts', 'events.ts', 'remedies.ts', 'api/', 'storage/', 'state/', 'platform.ts', 'etcd/',
+    'fencing/', 'identity/', 'certificates/', 'rotation/', 'sync/', 'leave/', 'join/'
+  ]),
+  ...within('cluster', ['plan/', 'rotation/', 'backup/', 'erasure/', 'bootstrap/', 'node/', 'restore/', 'defrag/']),
+  ...within('platforms', ['environment.ts', 'systemd/', 'process/', 'kubernetes/', 'library/', 'k0s/']),
+  'src/client.ts', ...within('cli', ['doctor/', ''])
 ]
 
 const files = ['src', 'routes']
@@ -38,8 +44,32 @@ const imports = files.flatMap(from => {
 })
 
 function layerIndex (file: string): number {
-  return LAYERS.findIndex(layer => file.startsWith(layer))
+  const [longest = ''] = LAYERS.filter(layer => file.startsWith(layer)).sort((a, b) => b.length - a.length)
+  return LAYERS.indexOf(longest)
 }
+
+function listFolders (directory: string): string[] {
+  const entries = readdirSync(join(ROOT, directory), { recursive: true, withFileTypes: true })
+  return entries.filter(entry => entry.isDirectory())
+    .map(({ parentPath, name }) => relative(join(ROOT, directory), join(parentPath, name)))
+}
+
+t.test('src/ has the documented folders, and the layers keep their order', async t => {
+  t.same(listFolders('src').filter(folder => !folder.includes('/')).sort(), FOLDERS.toSorted())
+  t.same([...new Set(LAYERS.flatMap(layer => /^src\/(\w+)\//.exec(layer)?.[1] ?? []))], FOLDERS)
+})
+
+t.test('the unit tests mirror the tree', async t => {
+  const mirrored = [...listFolders('src'), 'routes', 'scripts', 'demo', 'soak']
+  t.same(listFolders('test/unit').filter(folder => !mirrored.includes(folder)), [])
+})
+
+t.test('the join API imports nothing of a member, a cluster or a platform', async t => {
+  const isOptional = (file: string): boolean => /^src\/(member|cluster|platforms)\//.test(file)
+  const ofJoinApi = imports.filter(({ from }) => layerIndex(from) < CORE_LAYERS.length)
+  t.ok(ofJoinApi.some(({ from }) => from === 'routes/join.ts'))
+  t.same(ofJoinApi.filter(({ to }) => isOptional(to)), [])
+})
 
 t.test('every source file belongs to a layer', async t => {
   t.same(files.filter(file => layerIndex(file) === -1), [])
@@ -51,7 +81,7 @@ t.test('no file imports from a higher layer', async t => {
 })
 
 t.test('the core, and the command that runs it, import nothing optional', async t => {
-  const loaded = new Set(['src/core.ts', 'src/cli/main.ts', 'src/cli/commands/serve.ts'])
+  const loaded = new Set(['src/server/core.ts', 'src/cli/main.ts', 'src/cli/commands/serve.ts'])
   // The CLI loads the other commands, and the backend for a local member, only on demand.
   const unconditional = imports.filter(({ from, isDynamic }) => !(isDynamic && from.startsWith('src/cli/')))
   for (const file of loaded) {
@@ -111,13 +141,13 @@ t.test('only the CLI asks where it runs, and only once', async t => {
 })
 
 t.test('only the trust store knows where the CA files are, and signs with their keys', async t => {
-  const store = 'src/trust/'
+  const store = 'src/pki/trust/'
   const usesLayout = /\b(locateMemberCas|clusterCaFiles|etcdCaFiles|serviceAccountFiles)\b/
   t.same(listFilesMatching(usesLayout, [store]), [])
 
   const notOurs = [
     // The files of k0s, the keys of a Secret, and a client's directory.
-    'src/k0s/', 'src/guard/', 'src/platforms/kubernetes/', 'src/member/certificates/client-bundle.ts',
+    'src/server/k0s/', 'src/platforms/k0s/', 'src/platforms/kubernetes/', 'src/member/certificates/client-bundle.ts',
     // The names that other tools use, for `--cert-dir` too.
     'src/pki/discovery.ts'
   ]
@@ -128,8 +158,10 @@ t.test('only the trust store knows where the CA files are, and signs with their 
 })
 
 t.test('only a rotation reads its record. All others ask what the member trusts', async t => {
-  const rotation =
-    ['src/trust/', 'src/member/state/rotation-file.ts', 'src/member/rotation/', 'src/rotation/', 'src/cli/rotation.ts']
+  const rotation = [
+    'src/pki/trust/', 'src/member/state/rotation-file.ts', 'src/member/rotation/', 'src/cluster/rotation/',
+    'src/cli/rotation.ts'
+  ]
   t.same(listFilesMatching(/\breadRotation(Record)?\(|= await updateRotation\(/, rotation), [])
 })
 
@@ -145,7 +177,7 @@ t.test('one module writes the state file, and one runs the phases of a start', a
 t.test('only a platform names its own commands', async t => {
   // Help texts describe all platforms, and k0s always runs beside systemd.
   const anywhere = ['src/cli/commands/', 'src/cli/program.ts']
-  const systemd = [...anywhere, 'src/platforms/systemd/', 'src/k0s/', 'src/guard/']
+  const systemd = [...anywhere, 'src/platforms/systemd/', 'src/server/k0s/', 'src/platforms/k0s/']
   t.same(listFilesMatching(/systemctl |journalctl |install member/, systemd), [])
   t.same(listFilesMatching(/(?<!k0s )kubectl |helm /, [...anywhere, 'src/platforms/kubernetes/']), [])
   t.same(listFilesMatching(/lockkeeper (join|run) --(data-dir|move-aside|token-file)/, anywhere), [])

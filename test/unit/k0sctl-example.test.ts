@@ -4,7 +4,7 @@ import t from 'tap'
 import { parse } from 'yaml'
 import { installCommand } from '../../src/cli/commands/install.ts'
 import { uninstallCommand } from '../../src/cli/commands/uninstall.ts'
-import { isJoinApiEnabled } from '../../src/k0s/command.ts'
+import { isJoinApiEnabled } from '../../src/server/k0s/command.ts'
 
 interface Host {
   readonly role: string

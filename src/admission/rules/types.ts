@@ -286,7 +286,7 @@ export function isEvictionRequested (record: JoinRecord | undefined): boolean {
 
 export const SLOWDOWN_CAUSES = ['cpu', 'wal-fsync', 'commit', 'round-trip', 'slow-applies', 'leader-changes'] as const
 
-/** A recent measurement that is far from etcd's guidance. See src/status/slowdowns.ts. */
+/** A recent measurement that is far from etcd's guidance. See src/api/status/slowdowns.ts. */
 export interface Slowdown {
   readonly cause: typeof SLOWDOWN_CAUSES[number]
   readonly memberId: MemberId

@@ -1,12 +1,14 @@
 /** The subcommands of `lockkeeper backup` that read existing backups. Neither needs etcd. */
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
-import { CHECKSUMS_ONLY, chooseScratchDir } from '../../backup/check.ts'
-import type { CheckOptions } from '../../backup/check.ts'
-import { readBackupDirectory, sortNewestFirst } from '../../backup/list.ts'
-import type { ListedBackup } from '../../backup/list.ts'
-import { BACKUP_DIR } from '../../backup/schedule.ts'
-import type { BackupSummary } from '../../backup/summary.ts'
+import { CHECKSUMS_ONLY, chooseScratchDir } from '../../cluster/backup/check.ts'
+import type { CheckOptions } from '../../cluster/backup/check.ts'
+import { readBackupDirectory, sortNewestFirst } from '../../cluster/backup/list.ts'
+import type { ListedBackup } from '../../cluster/backup/list.ts'
+import { BACKUP_DIR } from '../../cluster/backup/schedule.ts'
+import type { BackupSummary } from '../../cluster/backup/summary.ts'
+import { describePath } from '../../cluster/restore/formats.ts'
+import type { VerifiedBackup } from '../../cluster/restore/verify.ts'
 import { dataDirOption } from '../../config/options.ts'
 import { formatExpiry } from '../../lib/duration.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../../lib/errors.ts'
@@ -16,8 +18,6 @@ import { findHostEtcdutl } from '../../member/etcd/etcdutl.ts'
 import { readInventory } from '../../member/state/inventory.ts'
 import { asMemberOwner } from '../../member/state/member-file.ts'
 import { readInstalledPath } from '../../platforms/systemd/service-config.ts'
-import { describePath } from '../../restore/formats.ts'
-import type { VerifiedBackup } from '../../restore/verify.ts'
 import { ActionCommand } from '../command.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
@@ -100,7 +100,7 @@ export function verifyBackupCommand (): Command {
     .argument('<file>', 'a file from `lockkeeper backup` or `etcdctl snapshot save`, or - for stdin')
     .addOption(jsonOption())
     .action(async (file: string, flags: JsonFlag) => {
-      const { verifyBackup } = await import('../../restore/verify.ts')
+      const { verifyBackup } = await import('../../cluster/restore/verify.ts')
       const progress = reportPercent(message => process.stderr.write(`${message}\n`))
       const onProgress = (bytes: number, totalBytes: number): void => { progress('verifying', bytes, totalBytes) }
       const options = { ...await prepareCheck(new AbortController().signal), onProgress }

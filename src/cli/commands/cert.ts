@@ -1,8 +1,10 @@
 import { Command } from 'commander'
-import { READ_FAILURE_HINT } from '../../clients/findings.ts'
-import { forgetClient, readClientRecords, readLatestClientRecords } from '../../clients/records.ts'
-import { assessExpiry, sortByExpiry } from '../../clients/rules.ts'
-import type { ClientRecord, ExpiryState } from '../../clients/rules.ts'
+import { READ_FAILURE_HINT } from '../../api/status/client-certificates/findings.ts'
+import {
+  forgetClient, readClientRecords, readLatestClientRecords
+} from '../../api/status/client-certificates/records.ts'
+import { assessExpiry, sortByExpiry } from '../../api/status/client-certificates/rules.ts'
+import type { ClientRecord, ExpiryState } from '../../api/status/client-certificates/rules.ts'
 import { clusterOptions } from '../../config/options.ts'
 import { path } from '../../config/parse.ts'
 import { formatExpiry } from '../../lib/duration.ts'

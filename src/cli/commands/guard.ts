@@ -1,9 +1,9 @@
 import type { Command } from 'commander'
-import { guardStart, readPendingStart } from '../../guard/guard.ts'
-import { formatRefusal } from '../../guard/refusals.ts'
-import { GUARD_DIR } from '../../k0s/record.ts'
 import { ERROR_PREFIX } from '../../lib/errors.ts'
 import { sanitizeLines } from '../../lib/sanitize.ts'
+import { guardStart, readPendingStart } from '../../platforms/k0s/guard.ts'
+import { formatRefusal } from '../../platforms/k0s/refusals.ts'
+import { GUARD_DIR } from '../../server/k0s/record.ts'
 import { ActionCommand } from '../command.ts'
 
 /** Creates the command that deploy/systemd/k0s-guard.conf runs. */

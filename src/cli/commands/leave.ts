@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
+import { eraseKeysAfterLeaving } from '../../cluster/erasure/erase-keys.ts'
 import { memberOptions, removalTimeoutOption } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
-import { eraseKeysAfterLeaving } from '../../erasure/erase-keys.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { dropPrivilegesFor } from '../../lib/privileges.ts'
 import { sanitize } from '../../lib/sanitize.ts'

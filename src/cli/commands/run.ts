@@ -1,6 +1,7 @@
 import type { Command } from 'commander'
 import type { FastifyBaseLogger } from 'fastify'
-import { findExposedAddress } from '../../bootstrap/dev.ts'
+import type { JoinToken } from '../../api/tokens/join-token.ts'
+import { findExposedAddress } from '../../cluster/bootstrap/dev.ts'
 import { DEV_LISTEN, runOptions } from '../../config/options.ts'
 import type { RunFlags } from '../../config/options.ts'
 import { EXIT, UsageError } from '../../lib/errors.ts'
@@ -11,7 +12,6 @@ import { readTrustedMember, serverMemberDir } from '../../member/state/discovery
 import { hasWal } from '../../member/storage/data-dir.ts'
 import { processPlatform } from '../../platforms/process/platform.ts'
 import { checkListenAddress } from '../../server/address.ts'
-import type { JoinToken } from '../../tokens/join-token.ts'
 import { ActionCommand } from '../command.ts'
 import { setOptionIfUnset } from '../config-file.ts'
 import { environment } from '../environment.ts'
@@ -97,7 +97,7 @@ async function awaitGroup (
 ): Promise<JoinToken | undefined> {
   const { bootstrapExpect: expect, dataDir, tokenFile } = flags
   if (expect === undefined) return undefined
-  const { prepareGroupNode } = await import('../../bootstrap/init.ts')
+  const { prepareGroupNode } = await import('../../cluster/bootstrap/init.ts')
   return prepareGroupNode({
     flags,
     expect,
@@ -132,7 +132,7 @@ async function prepareDevNode (flags: RunFlags, logger: FastifyBaseLogger, signa
   if (blocker !== undefined) throw new UsageError(`cannot use --dev: ${blocker}`)
   // Without --dev, the server would keep retrying while the member runs.
   await checkListenAddress(flags)
-  const { initNode } = await import('../../bootstrap/init.ts')
+  const { initNode } = await import('../../cluster/bootstrap/init.ts')
   await initNode({
     flags,
     remedies: processPlatform(serverMemberDir(flags.dataDir), 'run').remedies,

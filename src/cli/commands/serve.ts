@@ -35,7 +35,7 @@ Examples:
 async function serve (flags: ServeFlags): Promise<void> {
   // Import lazily, so that the help and usage errors appear without first loading Fastify.
   const { createLogger } = await import('../../lib/logger.ts')
-  const { startJoinApi } = await import('../../core.ts')
+  const { startJoinApi } = await import('../../server/core.ts')
   const logger = createLogger(flags.logLevel, flags.logFormat)
   const shutdown = new AbortController()
   onInterrupt(signal => {

@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { backUpIfDue } from '../../backup/schedule.ts'
+import { backUpIfDue } from '../../cluster/backup/schedule.ts'
 import { memberOptions } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { formatExpiry } from '../../lib/duration.ts'

@@ -1,4 +1,4 @@
-import type { KeyDeliveries } from '../../tokens/store.ts'
+import type { KeyDeliveries } from '../../api/tokens/store.ts'
 
 /** Says how often a token has given out the CA keys, such as "2 times, last to m2 (10.0.0.2) at TIME". */
 export function formatDeliveries (deliveries: KeyDeliveries | undefined): string {

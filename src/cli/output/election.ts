@@ -1,6 +1,6 @@
 /** Shows the election on a host that is waiting for its cluster. */
-import { REPORT_INTERVAL_MS } from '../../bootstrap/election/report.ts'
-import type { ElectionReport } from '../../bootstrap/election/report.ts'
+import { REPORT_INTERVAL_MS } from '../../cluster/bootstrap/election/report.ts'
+import type { ElectionReport } from '../../cluster/bootstrap/election/report.ts'
 import { formatBlock } from '../../lib/message.ts'
 import { formatColumns } from './columns.ts'
 

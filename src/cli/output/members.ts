@@ -1,4 +1,4 @@
-import type { MemberSummary } from '../../api/schemas.ts'
+import type { MemberSummary } from '../../api/schemas/schemas.ts'
 import { formatExpiry } from '../../lib/duration.ts'
 import { formatSize } from '../../lib/size.ts'
 import { formatColumns } from './columns.ts'

@@ -1,7 +1,7 @@
 /** The wire format of the fencing routes. */
 import * as Type from 'typebox'
 import type { Static } from 'typebox'
-import { HEX_ID_PATTERN, readonlyArray, Timestamp } from '../../api/schemas.ts'
+import { HEX_ID_PATTERN, readonlyArray, Timestamp } from '../../api/schemas/schemas.ts'
 
 export const FenceNotice = Type.Object({
   clusterId: Type.String({ pattern: HEX_ID_PATTERN, description: 'The ID of the superseded cluster, in hex' }),

@@ -8,7 +8,7 @@ import type { Static } from 'typebox'
 import { selectPlainUrls } from '../../admission/rules/peer-url.ts'
 import {
   CertificateResponse, DryRunResponse, EtcdCompatibility, JoinResponse, ProblemDetails, QueuePosition
-} from '../../api/schemas.ts'
+} from '../../api/schemas/schemas.ts'
 import { jsonParser } from '../../lib/json.ts'
 
 const ProblemBody = Type.Partial(Type.Object({

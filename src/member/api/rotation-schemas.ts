@@ -1,7 +1,7 @@
 /** The wire format in which a node gets the new CAs of a rotation. Only Lockkeeper's own nodes use it. */
 import { HEX_ID, jsonParser, TEXT } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
-import { NEW_CA } from '../../trust/rotation-record.ts'
+import { NEW_CA } from '../../pki/trust/rotation-record.ts'
 
 export const ROTATION_PATH = '/rotation'
 

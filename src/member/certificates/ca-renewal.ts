@@ -12,8 +12,8 @@ import {
 import type { Usage } from '../../pki/authority.ts'
 import { listExtensionProblems } from '../../pki/extensions.ts'
 import { parseBundle } from '../../pki/pem.ts'
+import type { OfferedCa } from '../../pki/trust/pki-dir.ts'
 import { expiresAfter, isCaRenewalDue, readValidity } from '../../pki/validity.ts'
-import type { OfferedCa } from '../../trust/pki-dir.ts'
 
 /** The subjects of the CAs that Lockkeeper generates. A rotation appends its time. */
 const OWN_SUBJECT = /^CN=(?:etcd|kubernetes)-ca(?:@\d+)?$/

@@ -3,7 +3,8 @@
  * member that has the etcd CA key signs the certificate itself, and any other sends a signing request to a server.
  */
 import { existsSync } from 'node:fs'
-import type { CertificateRequestBody } from '../../api/schemas.ts'
+import type { CertificateRequestBody } from '../../api/schemas/schemas.ts'
+import type { JoinToken } from '../../api/tokens/join-token.ts'
 import { certTtlMs, listEtcdSans } from '../../config/settings.ts'
 import type { MemberTls } from '../../etcd/flags.ts'
 import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
@@ -18,10 +19,9 @@ import type { KeyPairPaths } from '../../pki/files.ts'
 import {
   ensureLeaf, findReusableKey, localNames, localPeerNames, readWithNewChain, updateChain
 } from '../../pki/leaf.ts'
-import type { JoinToken } from '../../tokens/join-token.ts'
-import { caKeyFile, hasStoredCa, trustedCaFile } from '../../trust/layout.ts'
-import { storeCas } from '../../trust/member-store.ts'
-import { selectIssuer, selectIssuingBundle } from '../../trust/trust.ts'
+import { caKeyFile, hasStoredCa, trustedCaFile } from '../../pki/trust/layout.ts'
+import { storeCas } from '../../pki/trust/member-store.ts'
+import { selectIssuer, selectIssuingBundle } from '../../pki/trust/trust.ts'
 import { describeResponse, postCsr } from '../api/client.ts'
 import { JoinError } from '../errors.ts'
 import type { JoinEventListener } from '../events.ts'

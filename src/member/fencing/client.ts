@@ -2,8 +2,8 @@
  * A client for the fencing routes. It sends no credentials and does not verify the server, which may have a different
  * CA after a restore. What counts as evidence is authenticated by its signature instead.
  */
-import { requestUnverified } from '../../api/http.ts'
-import type { HttpResponse } from '../../api/http.ts'
+import { requestUnverified } from '../../api/client/http.ts'
+import type { HttpResponse } from '../../api/client/http.ts'
 import { HEX_ID, jsonParser, STRING, TEXT, TEXTS } from '../../lib/json.ts'
 import type { FenceNotice, FenceReceipt, FenceReport } from '../api/fence-schemas.ts'
 import { findRunningClusters, hasMajority } from '../etcd/clusters.ts'

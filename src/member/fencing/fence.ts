@@ -1,6 +1,6 @@
 /** Gathers what a member and its peers know about its cluster, and applies {@link decideFence}. */
 import { formatUrl, listHosts, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
-import { listServiceCas } from '../../trust/trust.ts'
+import { listServiceCas } from '../../pki/trust/trust.ts'
 import type { FenceNotice, FenceReport, ServiceRecord } from '../api/fence-schemas.ts'
 import { JoinError } from '../errors.ts'
 import { listOrigins } from '../etcd/clusters.ts'

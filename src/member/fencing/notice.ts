@@ -1,6 +1,6 @@
 /** Signs and verifies what fencing relies on: notices, service records, orders and their receipts. */
 import { BOOLEAN, HEX_ID, TEXT } from '../../lib/json.ts'
-import { defineStatement } from '../../trust/statement.ts'
+import { defineStatement } from '../../pki/trust/statement.ts'
 import type { FenceNotice, FenceOrder, FenceReceipt, FenceReport, ServiceRecord } from '../api/fence-schemas.ts'
 import { isServingNow } from './rules.ts'
 import type { FenceStatement } from './rules.ts'

@@ -1,6 +1,6 @@
 /** Signs notices, and sends them or orders to another cluster. An order is never stored for later delivery. */
 import { urlHost } from '../../lib/net.ts'
-import { isSameKey } from '../../trust/statement.ts'
+import { isSameKey } from '../../pki/trust/statement.ts'
 import type { FenceNotice } from '../api/fence-schemas.ts'
 import { deliverFenceNotice, deliverFenceOrder } from './client.ts'
 import type { NoticeOutcome } from './client.ts'

@@ -119,7 +119,7 @@ export class Predecessors {
     if (await hasLost()) return
     const caKey = (await readTrust(memberDir)).ca?.key
     if (caKey === undefined) return
-    // A running restore yields to the other one instead. See src/restore/finish.ts.
+    // A running restore yields to the other one instead. See src/cluster/restore/finish.ts.
     if (await isRestoreRunning()) return
 
     // The earlier restore has probably reused the hosts of the original cluster.

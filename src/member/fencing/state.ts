@@ -2,7 +2,7 @@
 import { isOutcomeUnknown } from '../../lib/etcd.ts'
 import type { Store } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
-import type { Trust } from '../../trust/trust.ts'
+import type { Trust } from '../../pki/trust/trust.ts'
 import { readTrust } from '../state/certificates.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile } from '../state/member-file.ts'

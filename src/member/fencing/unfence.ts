@@ -1,7 +1,7 @@
 /** Lets an operator choose a fenced cluster again. That is a fence in the other direction. */
 import { RefusedError } from '../../lib/errors.ts'
 import { hostOrUrl } from '../../lib/net.ts'
-import { listSigners } from '../../trust/trust.ts'
+import { listSigners } from '../../pki/trust/trust.ts'
 import type { FenceNotice } from '../api/fence-schemas.ts'
 import { listOrigins } from '../etcd/clusters.ts'
 import type { Platform, UnfenceRequest } from '../platform.ts'

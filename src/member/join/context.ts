@@ -1,5 +1,5 @@
 /** The options of a join, and the values that its phases share. */
-import type { JoinToken } from '../../tokens/join-token.ts'
+import type { JoinToken } from '../../api/tokens/join-token.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
 import type { JoinEventListener } from '../events.ts'
 import type { Platform } from '../platform.ts'

@@ -1,5 +1,5 @@
 /** Asks a server about the replacement of this host's member, before its data is moved aside. */
-import type { JoinToken } from '../../tokens/join-token.ts'
+import type { JoinToken } from '../../api/tokens/join-token.ts'
 import { postDryRun } from '../api/client.ts'
 import type { ApiResponse } from '../api/client.ts'
 import type { DryRunBody } from '../api/responses.ts'

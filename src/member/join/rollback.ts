@@ -2,9 +2,9 @@
  * Rolls back incomplete joins. A pending member that is not running blocks all other joiners until the server evicts
  * it, which takes minutes. Rollback requests are best effort, because eviction remains as the fallback.
  */
-import type { JoinRequestBody } from '../../api/schemas.ts'
+import type { JoinRequestBody } from '../../api/schemas/schemas.ts'
+import type { JoinToken } from '../../api/tokens/join-token.ts'
 import { systemClock } from '../../lib/clock.ts'
-import type { JoinToken } from '../../tokens/join-token.ts'
 import { deleteMember, postDryRun, postJoin } from '../api/client.ts'
 import type { MemberDir } from '../state/directory.ts'
 import {

@@ -4,12 +4,12 @@
  */
 import { createHmac } from 'node:crypto'
 import type { RotationProgress } from '../../admission/rules/types.ts'
+import { constantTimeEqual, hashSecret, parseToken, randomText } from '../../api/tokens/token.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import { jsonParser, TEXT } from '../../lib/json.ts'
 import { fingerprint } from '../../pki/certificates.ts'
-import { constantTimeEqual, hashSecret, parseToken, randomText } from '../../tokens/token.ts'
-import type { Rotation } from '../../trust/rotation-record.ts'
-import { defineStatement } from '../../trust/statement.ts'
+import type { Rotation } from '../../pki/trust/rotation-record.ts'
+import { defineStatement } from '../../pki/trust/statement.ts'
 
 /** Half of a member's secret is random, and the other half vouches for it. */
 const HALF_SECRET_LENGTH = 16

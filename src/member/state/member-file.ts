@@ -2,6 +2,8 @@
 import { existsSync } from 'node:fs'
 import { isDeepStrictEqual } from 'node:util'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
+import type { JoinToken } from '../../api/tokens/join-token.ts'
+import { formatMemberToken } from '../../api/tokens/member-secret.ts'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import * as durable from '../../lib/durable.ts'
 import { ignoreCodes, LockkeeperError } from '../../lib/errors.ts'
@@ -10,8 +12,6 @@ import type { FromSchema } from '../../lib/json.ts'
 import { poll } from '../../lib/poll.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
-import type { JoinToken } from '../../tokens/join-token.ts'
-import { formatMemberToken } from '../../tokens/member-secret.ts'
 import { UNKNOWN_MEMBER_ID } from '../remedies.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { readOwnPeerUrls } from '../storage/local-member.ts'
@@ -73,7 +73,7 @@ const MEMBER_FILE = {
     failedFlags: TEXT_MAP,
     /** True if etcd has since been started with the last flags that worked. */
     hasFallenBack: BOOLEAN,
-    /** Authenticates the member to the join server. See src/tokens/member-secret.ts. */
+    /** Authenticates the member to the join server. See src/api/tokens/member-secret.ts. */
     secret: TEXT,
     /** The server URLs and the PEM CA certificate from the member's token. */
     server: { type: 'object', properties: { urls: TEXTS, ca: STRING }, required: ['urls', 'ca'] },

@@ -2,12 +2,12 @@
 import { isIssuedBy } from '../../pki/authority.ts'
 import type { EtcdPort } from '../../pki/certificates.ts'
 import { readPair } from '../../pki/files.ts'
-import { listRetiredCas, readStoredTrust, writeRotatedCas } from '../../trust/member-store.ts'
+import { listRetiredCas, readStoredTrust, writeRotatedCas } from '../../pki/trust/member-store.ts'
 import {
   hasRotationRecord, readRotationRecord, removeRotationRecord, writeRotationRecord
-} from '../../trust/rotation-record.ts'
-import type { Rotation } from '../../trust/rotation-record.ts'
-import type { StoredCa } from '../../trust/trust.ts'
+} from '../../pki/trust/rotation-record.ts'
+import type { Rotation } from '../../pki/trust/rotation-record.ts'
+import type { StoredCa } from '../../pki/trust/trust.ts'
 import { readHolderUptimeMs } from '../storage/holder.ts'
 import type { MemberDir } from './directory.ts'
 import { isActive, readMemberFile, withMemberLock } from './member-file.ts'

@@ -1,6 +1,6 @@
+import { createFinding } from '../../api/status/findings.ts'
+import type { Finding } from '../../api/status/findings.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
-import { createFinding } from '../../status/findings.ts'
-import type { Finding } from '../../status/findings.ts'
 import { explainOtherData, explainUnwritableVolume } from './other-data.ts'
 import type { Pod } from './pod.ts'
 

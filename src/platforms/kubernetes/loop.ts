@@ -2,11 +2,11 @@
  * The main loop of a pod. It retries every failure itself: a container that exits is restarted after up to five
  * minutes, and meanwhile allows no `kubectl exec`, with which an operator would diagnose or restore it.
  */
+import type { JoinToken } from '../../api/tokens/join-token.ts'
 import { errorCode, errorMessage, hasErrorCode } from '../../lib/errors.ts'
 import { backoffMs, repeatEvery } from '../../lib/poll.ts'
 import { UrgentStop } from '../../member/errors.ts'
 import type { JoinEvent } from '../../member/events.ts'
-import type { JoinToken } from '../../tokens/join-token.ts'
 import { tryUseNode } from '../process/suspension.ts'
 import { QUORUM_REASONS } from './context.ts'
 import type { PodContext } from './context.ts'

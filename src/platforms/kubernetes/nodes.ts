@@ -1,9 +1,9 @@
 /** What `doctor` and `status` say about the Kubernetes nodes on which the members run. */
 import { quorum, voters } from '../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
+import type { UnratedFinding } from '../../api/status/findings.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import type { Member } from '../../lib/etcd.ts'
-import type { UnratedFinding } from '../../status/findings.ts'
 import { ReleaseObjects } from './objects.ts'
 import { formatKubectl, formatReplacePod, parseOrdinal, RECOVERY_HINT } from './pod.ts'
 import type { Pod } from './pod.ts'

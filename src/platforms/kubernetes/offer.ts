@@ -1,11 +1,11 @@
 /** Finds out whether a cluster of this release would take the pod. */
+import type { JoinToken } from '../../api/tokens/join-token.ts'
+import { toJoinToken } from '../../api/tokens/servers.ts'
 import { toErrorCode } from '../../lib/error-codes.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { PEER_PORT } from '../../lib/etcd.ts'
 import { describeResponse, postDryRun } from '../../member/api/client.ts'
 import { readMemberFile } from '../../member/state/member-file.ts'
-import type { JoinToken } from '../../tokens/join-token.ts'
-import { toJoinToken } from '../../tokens/servers.ts'
 import type { PodContext } from './context.ts'
 import { PodError } from './errors.ts'
 import { listPodNames, podUrl } from './pod.ts'

@@ -1,8 +1,8 @@
 /** Decides what the release means for a restore in one of its pods. These functions perform no I/O. */
+import type { ArbiterFacts, RestoreBlocker, RestoreFacts } from '../../cluster/restore/rules.ts'
 import { urlHost } from '../../lib/net.ts'
 import type { RestoreRecord } from '../../member/fencing/restore-record.ts'
 import { isSameCa } from '../../pki/authority.ts'
-import type { ArbiterFacts, RestoreBlocker, RestoreFacts } from '../../restore/rules.ts'
 
 /** What the Kubernetes API says about the pods of a release. */
 export interface ReleaseFacts {

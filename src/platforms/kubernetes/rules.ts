@@ -4,8 +4,8 @@
  * One Service must never lead to two clusters. So unlike a host, a pod obeys a signed notice in the claim at once,
  * whatever it has served. Only a later notice in its cluster's favor withdraws it.
  */
-import { decideBootstrap } from '../../bootstrap/rules.ts'
-import type { ReleaseEvidence } from '../../bootstrap/rules.ts'
+import { decideBootstrap } from '../../cluster/bootstrap/rules.ts'
+import type { ReleaseEvidence } from '../../cluster/bootstrap/rules.ts'
 import { urlHost } from '../../lib/net.ts'
 import type { FenceNotice } from '../../member/api/fence-schemas.ts'
 import { findLatest, issueTimeMs, lastIssueTimeMs } from '../../member/fencing/rules.ts'

@@ -1,6 +1,6 @@
+import { runNode } from '../../cluster/node/node.ts'
 import { PEER_PORT } from '../../lib/etcd.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
-import { runNode } from '../../node/node.ts'
 import { openNodeLocks } from '../process/suspension.ts'
 import { listClientFlags } from './client-port.ts'
 import { createReporter } from './context.ts'

@@ -1,5 +1,5 @@
 /** Gathers the facts for {@link decidePodStart}, and applies its decision. */
-import { canBootstrapIn } from '../../bootstrap/bootstrap.ts'
+import { canBootstrapIn } from '../../cluster/bootstrap/bootstrap.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { explainFence, selectAuthentic } from '../../member/fencing/fence.ts'
 import { readFence } from '../../member/fencing/files.ts'

@@ -1,6 +1,6 @@
 /** Runs a member for `runMember`: `lockkeeper join`, which a rotation can restart, and a program can stop or remove. */
-import { backUpIfDue } from '../../backup/schedule.ts'
-import { eraseKeysAfterLeaving } from '../../erasure/erase-keys.ts'
+import { backUpIfDue } from '../../cluster/backup/schedule.ts'
+import { eraseKeysAfterLeaving } from '../../cluster/erasure/erase-keys.ts'
 import * as durable from '../../lib/durable.ts'
 import { hasErrorCode } from '../../lib/errors.ts'
 import { JoinError, UrgentStop } from '../../member/errors.ts'

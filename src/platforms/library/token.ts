@@ -1,13 +1,13 @@
 /** Turns the client's options `token` and `server` into the joiner's credentials. */
+import { decodeJoinToken } from '../../api/tokens/join-token.ts'
+import type { JoinToken } from '../../api/tokens/join-token.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { JoinError, MemberUsageError } from '../../member/errors.ts'
 import { isSameCa } from '../../pki/authority.ts'
+import { certificatesOnly } from '../../pki/pem.ts'
 import { readCaSource } from '../../pki/pem-option.ts'
 import type { PemSource } from '../../pki/pem-option.ts'
-import { certificatesOnly } from '../../pki/pem.ts'
-import { decodeJoinToken } from '../../tokens/join-token.ts'
-import type { JoinToken } from '../../tokens/join-token.ts'
 
 /** Fits into a header, and into the request limit of most servers. */
 const BEARER_TOKEN = /^[!-~]{1,8192}$/

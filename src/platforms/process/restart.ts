@@ -1,8 +1,8 @@
 import { hostname } from 'node:os'
+import type { Restarter } from '../../cluster/plan/restarter.ts'
 import { isLocked } from '../../lib/directory-lock.ts'
 import { handOverLeadership } from '../../member/etcd/handover.ts'
 import type { Platform } from '../../member/platform.ts'
-import type { Restarter } from '../../plan/restarter.ts'
 import { guardRestart } from '../systemd/quorum.ts'
 import { RUN_LOCK, Suspension } from './suspension.ts'
 

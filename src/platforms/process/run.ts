@@ -1,8 +1,8 @@
 /** Runs `lockkeeper run` in a terminal or a container. */
+import type { JoinToken } from '../../api/tokens/join-token.ts'
+import { runNode } from '../../cluster/node/node.ts'
+import type { NodeOptions } from '../../cluster/node/node.ts'
 import { JoinError } from '../../member/errors.ts'
-import { runNode } from '../../node/node.ts'
-import type { NodeOptions } from '../../node/node.ts'
-import type { JoinToken } from '../../tokens/join-token.ts'
 import { runSuspendable } from './suspendable.ts'
 
 export interface NodeProcessOptions extends NodeOptions {

@@ -1,9 +1,9 @@
 /** The programs for a restore that runs as the member's user, and installs nothing. */
+import type { RestoreTools } from '../../cluster/restore/host.ts'
+import { stageRestore } from '../../cluster/restore/stage.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { selectBinary } from '../../member/etcd/binary.ts'
 import { findEtcdutl } from '../../member/etcd/etcdutl.ts'
-import type { RestoreTools } from '../../restore/host.ts'
-import { stageRestore } from '../../restore/stage.ts'
 
 /**
  * Finds the etcd that `lockkeeper run` would choose for data of this minor version, and etcdutl.

@@ -1,7 +1,7 @@
 /** Reports what a package manager could do to the member of etcd.service. */
+import { createFinding } from '../../api/status/findings.ts'
+import type { Finding } from '../../api/status/findings.ts'
 import type { Platform } from '../../member/platform.ts'
-import { createFinding } from '../../status/findings.ts'
-import type { Finding } from '../../status/findings.ts'
 import { describeRelocation, PURGE_RISK } from './package-rules.ts'
 import type { PurgeExposure } from './package-rules.ts'
 import { findPurgeExposure, isPackaged } from './packages.ts'

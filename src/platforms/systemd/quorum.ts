@@ -12,15 +12,15 @@ import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts
 import { createLeasedKey } from '../../admission/state/lease.ts'
 import type { LeasedKey } from '../../admission/state/lease.ts'
 import { startViewCache } from '../../admission/view.ts'
+import type { PlanContext } from '../../cluster/plan/context.ts'
+import type { QuorumRisk, RestartGuard } from '../../cluster/plan/plan.ts'
+import { waitUntil } from '../../cluster/plan/wait.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
 import type { EtcdFailure, FailureKind } from '../../lib/etcd.ts'
 import { hostAddresses, urlHost } from '../../lib/net.ts'
 import type { Result } from '../../lib/result.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
-import type { PlanContext } from '../../plan/context.ts'
-import type { QuorumRisk, RestartGuard } from '../../plan/plan.ts'
-import { waitUntil } from '../../plan/wait.ts'
 
 const RESTART_LOCK_KEY = 'restart-lock'
 /** The holder cannot renew its lease while its etcd is down, so the TTL must outlast a restart. */

@@ -1,5 +1,5 @@
+import type { Restarter } from '../../cluster/plan/restarter.ts'
 import { HOST_LOCK_DIR } from '../../member/state/directory.ts'
-import type { Restarter } from '../../plan/restarter.ts'
 import { guardRestart } from './quorum.ts'
 import { restartService } from './steps/service.ts'
 import { SERVICES } from './units.ts'

@@ -1,8 +1,8 @@
 /** Reports Lockkeeper's systemd units that have failed, including those that an operator has installed by hand. */
 import { existsSync } from 'node:fs'
+import { createFinding } from '../../api/status/findings.ts'
+import type { Finding } from '../../api/status/findings.ts'
 import { quoteShellArg } from '../../lib/sanitize.ts'
-import { createFinding } from '../../status/findings.ts'
-import type { Finding } from '../../status/findings.ts'
 import { hasSystemd, readUnits, unitFilePath } from './systemctl.ts'
 import { SERVICES } from './units.ts'
 

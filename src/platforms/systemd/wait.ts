@@ -1,10 +1,10 @@
 /** Waits for a service, and relays what it logs for the operator. */
+import type { PlanContext } from '../../cluster/plan/context.ts'
+import { waitUntil } from '../../cluster/plan/wait.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import type { Result } from '../../lib/result.ts'
 import { findExitCause } from '../../member/join/decide.ts'
-import type { PlanContext } from '../../plan/context.ts'
-import { waitUntil } from '../../plan/wait.ts'
 import { findFailureMessage, readJournal, readServiceState } from './systemctl.ts'
 import type { ServiceState } from './systemctl.ts'
 

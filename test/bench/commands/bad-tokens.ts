@@ -1,6 +1,6 @@
 /** Measures whether the cost of rejecting a token grows with the number of valid ones. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { formatToken, generateToken } from '../../../src/tokens/token.ts'
+import { formatToken, generateToken } from '../../../src/api/tokens/token.ts'
 import { MEMBERS_PATH } from '../../support/server.ts'
 import { measureUsage, withTeardown } from '../benchmark.ts'
 import type { Comparison } from './compare.ts'

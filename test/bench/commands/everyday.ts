@@ -1,7 +1,7 @@
 /** The commands that neither copy the database nor change the membership. */
 import { join } from 'node:path'
+import { TOKENS_PREFIX } from '../../../src/api/tokens/record.ts'
 import { KEY_PREFIX } from '../../../src/etcd/client/txn-codec.ts'
-import { TOKENS_PREFIX } from '../../../src/tokens/record.ts'
 import { RunNode } from '../../support/run-node.ts'
 import { compare } from './compare.ts'
 import type { Baseline, Comparison, Job } from './compare.ts'

@@ -2,11 +2,11 @@
 import { randomBytes, randomUUID } from 'node:crypto'
 import type { JoinRecord } from '../../../src/admission/rules/types.ts'
 import { RECORDS_PREFIX } from '../../../src/admission/state/records.ts'
+import { createTokenRecord, TOKENS_PREFIX } from '../../../src/api/tokens/record.ts'
+import { generateToken } from '../../../src/api/tokens/token.ts'
 import { KEY_PREFIX } from '../../../src/etcd/client/txn-codec.ts'
 import { systemClock } from '../../../src/lib/clock.ts'
 import { hexId, memberId } from '../../../src/lib/etcd.ts'
-import { createTokenRecord, TOKENS_PREFIX } from '../../../src/tokens/record.ts'
-import { generateToken } from '../../../src/tokens/token.ts'
 import type { RawClient } from '../../support/raw-client.ts'
 
 export interface Size {

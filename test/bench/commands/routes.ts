@@ -1,11 +1,11 @@
 /** The routes, each beside the gRPC call that does the same in etcd. */
 import fastify from 'fastify'
 import { RECORDS_PREFIX } from '../../../src/admission/state/records.ts'
-import type { CreateTokenResponse, MembershipStatus } from '../../../src/api/schemas.ts'
+import type { CreateTokenResponse, MembershipStatus } from '../../../src/api/schemas/schemas.ts'
+import { TOKENS_PREFIX } from '../../../src/api/tokens/record.ts'
 import { KEY_PREFIX } from '../../../src/etcd/client/txn-codec.ts'
 import { joinApi } from '../../../src/fastify.ts'
 import { FENCES_PATH } from '../../../src/member/fencing/client.ts'
-import { TOKENS_PREFIX } from '../../../src/tokens/record.ts'
 import { freeUrl } from '../../support/free-url.ts'
 import { MEMBERS_PATH } from '../../support/server.ts'
 import { withTeardown } from '../benchmark.ts'

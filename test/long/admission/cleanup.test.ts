@@ -1,6 +1,6 @@
 /** Tests dead-member cleanup in clusters that another tool runs. */
 import t from 'tap'
-import type { JoinHistory } from '../../../src/api/schemas.ts'
+import type { JoinHistory } from '../../../src/api/schemas/schemas.ts'
 import { startCluster } from '../../support/etcd.ts'
 import { joinAsK0s, startK0s, startK0sServer } from '../../support/k0s.ts'
 import { createRawClient } from '../../support/raw-client.ts'

@@ -1,6 +1,6 @@
 /** Tests replacing one of three voters from its own host and from elsewhere. Requires root, iproute2 and curl. */
 import t from 'tap'
-import type { JoinResponse } from '../../../src/api/schemas.ts'
+import type { JoinResponse } from '../../../src/api/schemas/schemas.ts'
 import { issueCertificate } from '../../../src/pki/certificates.ts'
 import { writePair } from '../../../src/pki/files.ts'
 import { findTestEtcd } from '../../support/etcd.ts'

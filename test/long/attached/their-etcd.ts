@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { createCa, issueCertificate } from '../../../src/pki/certificates.ts'
 import { writePair } from '../../../src/pki/files.ts'
-import { etcdCaFiles } from '../../../src/trust/layout.ts'
+import { etcdCaFiles } from '../../../src/pki/trust/layout.ts'
 
 /** For peers, `tls` is --peer-auto-tls, because etcd requires a certificate as soon as it has a CA. */
 export type Security = 'http' | 'tls' | 'mutual-tls'

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { encodeJoinToken } from '../../../src/tokens/join-token.ts'
+import { encodeJoinToken } from '../../../src/api/tokens/join-token.ts'
 import { startStubServer } from '../../support/joiner.ts'
 import { startCommand, temporaryDirectory } from '../../support/server.ts'
 

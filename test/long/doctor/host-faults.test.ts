@@ -1,7 +1,7 @@
 /** Breaks a member's host in ways that `doctor` must diagnose there. Requires root, systemd and iproute2. */
 import t from 'tap'
-import type { FindingCode } from '../../../src/api/finding-codes.ts'
-import type { Finding } from '../../../src/status/findings.ts'
+import type { FindingCode } from '../../../src/api/schemas/finding-codes.ts'
+import type { Finding } from '../../../src/api/status/findings.ts'
 import { buildExecutable } from '../../support/executable.ts'
 import { bootMachines, copyBinaries, readFindings } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'

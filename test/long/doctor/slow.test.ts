@@ -1,7 +1,7 @@
 /** Slows down real members, which must then be reported as slow, with the cause. Requires root, systemd and strace. */
 import t from 'tap'
-import type { FindingCode } from '../../../src/api/finding-codes.ts'
-import type { Finding } from '../../../src/status/findings.ts'
+import type { FindingCode } from '../../../src/api/schemas/finding-codes.ts'
+import type { Finding } from '../../../src/api/status/findings.ts'
 import { buildExecutable } from '../../support/executable.ts'
 import { bootMachines, copyBinaries, readFindings, readMachineStatus, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'

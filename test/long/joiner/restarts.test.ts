@@ -10,7 +10,7 @@ import { serverMemberDir } from '../../../src/member/state/discovery.ts'
 import { readMemberFile } from '../../../src/member/state/member-file.ts'
 import { reissueCa } from '../../../src/pki/certificates.ts'
 import { readPair } from '../../../src/pki/files.ts'
-import { locateMemberCas } from '../../../src/trust/layout.ts'
+import { locateMemberCas } from '../../../src/pki/trust/layout.ts'
 import { findTestEtcd } from '../../support/etcd.ts'
 import { writeMemberFile } from '../../support/member-file.ts'
 import {

@@ -1,7 +1,7 @@
 /** Keeps k0s on one controller from running or joining. `doctor` and `status` must blame k0s, and not the quorum. */
 import t from 'tap'
 import type { Test } from 'tap'
-import type { FindingCode } from '../../../src/api/finding-codes.ts'
+import type { FindingCode } from '../../../src/api/schemas/finding-codes.ts'
 import { buildExecutable } from '../../support/executable.ts'
 import {
   blockPeerPort, bootControllers, createToken, eventually, findCommand, INSTALL_LOCKKEEPER, installProtected,

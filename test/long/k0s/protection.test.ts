@@ -1,8 +1,8 @@
 /** Removes a k0s controller's protection in every known way. `doctor` must fail, and its remedy must work. */
 import t from 'tap'
 import type { Test } from 'tap'
-import type { ProtectionReason } from '../../../src/api/schemas.ts'
-import { decodeJoinToken, listServers } from '../../../src/tokens/join-token.ts'
+import type { ProtectionReason } from '../../../src/api/schemas/schemas.ts'
+import { decodeJoinToken, listServers } from '../../../src/api/tokens/join-token.ts'
 import { buildExecutable } from '../../support/executable.ts'
 import { readMachineStatus } from '../../support/machines.ts'
 import { readSection } from '../../support/runbook.ts'

@@ -1,6 +1,6 @@
 /** Cuts the power while the first host creates its cluster, with or without a pre-shared token. */
 import assert from 'node:assert/strict'
-import { decodeJoinToken } from '../../../src/tokens/join-token.ts'
+import { decodeJoinToken } from '../../../src/api/tokens/join-token.ts'
 import type { Machine } from '../../support/machines.ts'
 import { bootHosts, findRunningCluster, Ledger, reimage } from './cluster.ts'
 import { testPowerLoss } from './cuts.ts'

@@ -1,10 +1,10 @@
 /** A host whose member was removed, and that still has its files. It uses them with Lockkeeper, etcdctl and curl. */
 import { readFile } from 'node:fs/promises'
+import { generateMemberSecret } from '../../../src/api/tokens/member-secret.ts'
+import { hashSecret } from '../../../src/api/tokens/token.ts'
 import { memberIdFromHex } from '../../../src/lib/etcd.ts'
 import { signNotice, signOrder } from '../../../src/member/fencing/notice.ts'
 import { createCsr } from '../../../src/pki/certificates.ts'
-import { generateMemberSecret } from '../../../src/tokens/member-secret.ts'
-import { hashSecret } from '../../../src/tokens/token.ts'
 import type { Machine } from '../../support/machines.ts'
 import { FatalError, until } from '../../support/until.ts'
 

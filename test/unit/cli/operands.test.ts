@@ -2,9 +2,9 @@ import { execFileSync, spawn } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { encodeJoinToken } from '../../../src/api/tokens/join-token.ts'
 import { readJoinToken } from '../../../src/cli/operands.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
-import { encodeJoinToken } from '../../../src/tokens/join-token.ts'
 
 t.test('a token from a pipe is available more than once', async t => {
   const pipe = join(t.testdir(), 'pipe')

@@ -1,8 +1,8 @@
 import { execFileSync } from 'node:child_process'
 import t from 'tap'
+import { reportMembers } from '../../../src/api/status/report.ts'
 import { formatMemberTable } from '../../../src/cli/output/members.ts'
 import { quoteShellArg, sanitize, sanitizeLines, formatOutput } from '../../../src/lib/sanitize.ts'
-import { reportMembers } from '../../../src/status/report.ts'
 import { view, voter } from '../../support/views.ts'
 
 /** Two clear-screen sequences, a bidi override, three line breaks, invisible characters and an unpaired surrogate. */

@@ -1,11 +1,11 @@
 /** Access to the CA keys through GET /v1beta1/ca, join responses and token creation. */
 import t from 'tap'
 import { updateRecord } from '../../../src/admission/state/records.ts'
-import type { TokenList } from '../../../src/api/schemas.ts'
+import type { TokenList } from '../../../src/api/schemas/schemas.ts'
+import { hashSecret } from '../../../src/api/tokens/token.ts'
 import { fail, memberIdFromHex } from '../../../src/lib/etcd.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { PkiError } from '../../../src/pki/files.ts'
-import { hashSecret } from '../../../src/tokens/token.ts'
 import { createTestApp } from '../../support/app.ts'
 import { K0S_HEADERS } from '../../support/k0s-headers.ts'
 import {

@@ -1,5 +1,5 @@
 import t from 'tap'
-import type { JoinResponse, ProblemDetails } from '../../../src/api/schemas.ts'
+import type { JoinResponse, ProblemDetails } from '../../../src/api/schemas/schemas.ts'
 import { createTestApp } from '../../support/app.ts'
 import { fakeSecret, MEMBERS_PATH, splitToken, UNKNOWN_TOKEN } from '../../support/requests.ts'
 import { fakePeerUrl } from '../../support/views.ts'

@@ -1,7 +1,7 @@
 import t from 'tap'
-import type { AdmissionStatus, CreateTokenResponse, TokenList } from '../../../src/api/schemas.ts'
+import type { AdmissionStatus, CreateTokenResponse, TokenList } from '../../../src/api/schemas/schemas.ts'
+import { decodeJoinToken } from '../../../src/api/tokens/join-token.ts'
 import { memberIdFromHex } from '../../../src/lib/etcd.ts'
-import { decodeJoinToken } from '../../../src/tokens/join-token.ts'
 import { createTestApp } from '../../support/app.ts'
 import { sendJoin, splitToken } from '../../support/requests.ts'
 

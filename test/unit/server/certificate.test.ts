@@ -1,6 +1,6 @@
 import t from 'tap'
+import type { ServerPki } from '../../../src/pki/trust/server-pki.ts'
 import { certificateWarnings } from '../../../src/server/certificate.ts'
-import type { ServerPki } from '../../../src/trust/server-pki.ts'
 import { newCa, newLeaf } from '../../support/pki-shapes.ts'
 
 t.test('warns about an API certificate from another CA, unless its file has the chain up to the root', async t => {

@@ -1,8 +1,8 @@
 import t from 'tap'
 import { DEFAULT_POLICY } from '../../../src/admission/rules/policy.ts'
 import { startAdmission } from '../../../src/admission/start.ts'
+import { listPublishedSlowdowns } from '../../../src/api/status/slowdowns.ts'
 import { monitorSlowdowns } from '../../../src/server/slowdown-monitor.ts'
-import { listPublishedSlowdowns } from '../../../src/status/slowdowns.ts'
 import { createFakeCluster } from '../../support/fake-cluster.ts'
 import { voter } from '../../support/views.ts'
 

@@ -1,6 +1,6 @@
 import t from 'tap'
-import type { FindingCode } from '../../../src/api/finding-codes.ts'
-import { createFinding } from '../../../src/status/findings.ts'
+import type { FindingCode } from '../../../src/api/schemas/finding-codes.ts'
+import { createFinding } from '../../../src/api/status/findings.ts'
 import { findDisagreement, parseDoctorReport } from '../../audit/rules.ts'
 import type { DoctorReport } from '../../audit/rules.ts'
 import type { Member, Operation } from '../../soak/history.ts'

@@ -4,7 +4,7 @@
  */
 import { existsSync } from 'node:fs'
 import type { EtcdSettings } from '../../../admission/ports.ts'
-import type { JoinRequestBody } from '../../../api/schemas.ts'
+import type { JoinRequestBody } from '../../../api/schemas/schemas.ts'
 import { filterSettings, pickEtcdSettings, QUOTA_FLAG } from '../../../config/settings.ts'
 import { completeAccessFlags } from '../../../etcd/access-flags.ts'
 import type { PortTls } from '../../../etcd/flags.ts'

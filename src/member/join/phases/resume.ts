@@ -3,13 +3,13 @@
  * member needs no permission to start: once it is named, only a fence notice or proof that it is a copy stops it, and
  * everything else here is best effort.
  */
+import { listServers } from '../../../api/tokens/join-token.ts'
 import { loadEtcdOptions, withEtcd } from '../../../etcd/connect.ts'
 import type { PortTls } from '../../../etcd/flags.ts'
 import { isLoopback, toTlsUrls, urlHost } from '../../../lib/net.ts'
 import { pollUntil } from '../../../lib/poll.ts'
 import { COMMAND_TIMEOUT_MS } from '../../../lib/timeouts.ts'
 import { preferRenewed } from '../../../pki/authority.ts'
-import { listServers } from '../../../tokens/join-token.ts'
 import { MemberUsageError } from '../../errors.ts'
 import { assessFence, enforceFence, fencedError, NO_EVIDENCE, observeStopped, pollPeers } from '../../fencing/fence.ts'
 import type { PeerEvidence } from '../../fencing/fence.ts'

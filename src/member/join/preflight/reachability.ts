@@ -1,9 +1,9 @@
 /** Proves to the server that the joiner is reachable at its peer URL. */
 import { randomUUID } from 'node:crypto'
+import { listServers } from '../../../api/tokens/join-token.ts'
+import type { JoinToken } from '../../../api/tokens/join-token.ts'
 import { serveChallenge } from '../../../etcd/probe/challenge.ts'
 import { hasErrorCode } from '../../../lib/errors.ts'
-import { listServers } from '../../../tokens/join-token.ts'
-import type { JoinToken } from '../../../tokens/join-token.ts'
 import { postDryRun } from '../../api/client.ts'
 import { listCandidatePeerUrls } from '../../etcd/urls.ts'
 

@@ -1,6 +1,7 @@
 /** Uses a dry run to check this host's connectivity, certificates and disk space. */
 import { dirname } from 'node:path'
 import { chooseProbeTimeoutMs, MAX_PROBE_TIMEOUT_MS } from '../../../admission/rules/timing.ts'
+import { AUTO_TLS_HINT } from '../../../api/status/issuer.ts'
 import type { EtcdHttpClient } from '../../../etcd/probe/http-client.ts'
 import { dial } from '../../../lib/dial.ts'
 import type { DialResult } from '../../../lib/dial.ts'
@@ -17,7 +18,6 @@ import type { TransientCode } from '../../errors.ts'
 import { toPeerClientTls } from '../../etcd/config.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
 import { checkPeerTls, findRejection, withPeerClient } from '../../etcd/peers.ts'
-import { AUTO_TLS_HINT } from '../../../status/issuer.ts'
 import { findSpaceProblem } from '../../storage/disk.ts'
 import { REACHABILITY_TIMEOUT_MS } from './reachability.ts'
 

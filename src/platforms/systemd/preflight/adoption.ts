@@ -1,5 +1,6 @@
 /** Compares a member that another tool still runs with what it would be once adopted. */
 import { normalizePeerUrl } from '../../../admission/rules/peer-url.ts'
+import type { PlanContext } from '../../../cluster/plan/context.ts'
 import { COMPARED_FLAGS, completeAccessFlags, toComparable } from '../../../etcd/access-flags.ts'
 import { readLocalSettings } from '../../../etcd/local/processes.ts'
 import { memberIdFromHex } from '../../../lib/etcd.ts'
@@ -7,7 +8,6 @@ import { quoteShellArg } from '../../../lib/sanitize.ts'
 import { buildMemberConfig, renderFlags } from '../../../member/etcd/config.ts'
 import type { JoinContext } from '../../../member/join/context.ts'
 import { findCertificates } from '../../../member/state/certificates.ts'
-import type { PlanContext } from '../../../plan/context.ts'
 import type { ExistingData } from './data.ts'
 
 /** Warns about the access flags that the member would lose. They can be read only while it is running. */

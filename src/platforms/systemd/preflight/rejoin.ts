@@ -1,4 +1,7 @@
 /** The checks of `install member --rejoin`, which replaces this host's member with a new one. */
+import { listServers } from '../../../api/tokens/join-token.ts'
+import type { JoinToken } from '../../../api/tokens/join-token.ts'
+import type { PlanContext } from '../../../cluster/plan/context.ts'
 import { systemClock } from '../../../lib/clock.ts'
 import { describeResponse } from '../../../member/api/client.ts'
 import { JoinError, MemberUsageError } from '../../../member/errors.ts'
@@ -10,9 +13,6 @@ import { findRemovalEvidence } from '../../../member/leave/removal.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
 import { asMemberOwner, isAdmitted } from '../../../member/state/member-file.ts'
 import type { MemberFile } from '../../../member/state/member-file.ts'
-import type { PlanContext } from '../../../plan/context.ts'
-import { listServers } from '../../../tokens/join-token.ts'
-import type { JoinToken } from '../../../tokens/join-token.ts'
 import { systemdPlatform } from '../platform.ts'
 import { findDirInUse } from './running.ts'
 

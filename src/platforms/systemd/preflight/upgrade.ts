@@ -1,4 +1,5 @@
 /** Refuses an upgrade of etcd that its upgrade guide forbids, while the member can still run the old version. */
+import type { PlanContext } from '../../../cluster/plan/context.ts'
 import type { EtcdFlags } from '../../../etcd/flags.ts'
 import type { EtcdVersion } from '../../../etcd/version.ts'
 import { hasV2Data } from '../../../member/etcd/etcdutl.ts'
@@ -7,7 +8,6 @@ import type { MemberDir } from '../../../member/state/directory.ts'
 import { readEnvFile } from '../../../member/state/env-file.ts'
 import { asMemberOwner } from '../../../member/state/member-file.ts'
 import { countStoredLearners } from '../../../member/storage/stored-learners.ts'
-import type { PlanContext } from '../../../plan/context.ts'
 import { configPath } from '../units.ts'
 import type { ExistingData } from './data.ts'
 

@@ -1,10 +1,10 @@
 /** Chooses the directory for Lockkeeper's executable, and for an etcd that the installer provides. */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import type { Step } from '../../../cluster/plan/transaction.ts'
 import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import { findPathOwner } from '../../../lib/path-owner.ts'
 import { findExistingAncestor } from '../../../member/storage/disk.ts'
-import type { Step } from '../../../plan/transaction.ts'
 import { isHiddenFromServices } from '../preflight/access.ts'
 import { runSystemTool } from '../systemctl.ts'
 import { BIN_DIR_FILE } from '../units.ts'

@@ -2,13 +2,13 @@
 import { randomBytes } from 'node:crypto'
 import { access, constants, lstat, readdir, readFile, stat, statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { applyStep } from '../../../cluster/plan/transaction.ts'
+import type { Step, Transaction } from '../../../cluster/plan/transaction.ts'
 import { isLockFile } from '../../../lib/directory-lock.ts'
 import * as durable from '../../../lib/durable.ts'
 import { hasErrorCode, ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import { formatSize } from '../../../lib/size.ts'
 import { findExistingAncestor } from '../../../member/storage/disk.ts'
-import { applyStep } from '../../../plan/transaction.ts'
-import type { Step, Transaction } from '../../../plan/transaction.ts'
 import { findUser, requireUser } from './user.ts'
 
 const ROLLBACK_COPY_NAME = /\.lockkeeper-old-[0-9a-f]{16}$/

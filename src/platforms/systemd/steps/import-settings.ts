@@ -2,6 +2,8 @@
 import { selectCopy } from '../../../admission/rules/settings.ts'
 import type { ClusterView } from '../../../admission/rules/types.ts'
 import { updateSettings } from '../../../admission/state/stored-settings.ts'
+import { applyStep } from '../../../cluster/plan/transaction.ts'
+import type { Step } from '../../../cluster/plan/transaction.ts'
 import { QUOTA_FLAG } from '../../../config/settings.ts'
 import { withEtcd } from '../../../etcd/connect.ts'
 import type { EtcdOptions } from '../../../etcd/connect.ts'
@@ -9,8 +11,6 @@ import { readLocalSettings } from '../../../etcd/local/processes.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
 import { hexId, memberId } from '../../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../../lib/timeouts.ts'
-import { applyStep } from '../../../plan/transaction.ts'
-import type { Step } from '../../../plan/transaction.ts'
 import { readSettingsFile } from '../../../server/settings-file.ts'
 
 /**

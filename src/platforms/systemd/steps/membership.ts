@@ -1,7 +1,9 @@
 /** Replaces a member, and undoes the changes that its service makes to the cluster and to its data directory. */
 import { readdir, readFile, stat } from 'node:fs/promises'
 import { dirname, join, relative } from 'node:path'
-import { BACKUP_DIR } from '../../../backup/schedule.ts'
+import { BACKUP_DIR } from '../../../cluster/backup/schedule.ts'
+import { applyStep, RollbackHaltedError } from '../../../cluster/plan/transaction.ts'
+import type { Step, Transaction } from '../../../cluster/plan/transaction.ts'
 import * as durable from '../../../lib/durable.ts'
 import { errorMessage, ignoreNotFound } from '../../../lib/errors.ts'
 import type { JoinEventListener } from '../../../member/events.ts'
@@ -21,8 +23,6 @@ import {
 import type { MemberFile } from '../../../member/state/member-file.ts'
 import { hasWal } from '../../../member/storage/data-dir.ts'
 import { SCHEDULE_FILE } from '../../../member/sync/schedule.ts'
-import { applyStep, RollbackHaltedError } from '../../../plan/transaction.ts'
-import type { Step, Transaction } from '../../../plan/transaction.ts'
 import { systemdPlatform } from '../platform.ts'
 import { pinDirectory } from './data-dir.ts'
 

@@ -1,3 +1,6 @@
+import { verifyStep } from '../../../cluster/plan/transaction.ts'
+import type { Step } from '../../../cluster/plan/transaction.ts'
+import { waitUntil } from '../../../cluster/plan/wait.ts'
 import { dial } from '../../../lib/dial.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
 import { isLocalAddress, urlHost, urlPort } from '../../../lib/net.ts'
@@ -9,9 +12,6 @@ import type { MemberDir } from '../../../member/state/directory.ts'
 import { asMemberOwner, readMemberFile } from '../../../member/state/member-file.ts'
 import { ignoreUnreadableData } from '../../../member/storage/data-file.ts'
 import { readLocalMember } from '../../../member/storage/local-member.ts'
-import { verifyStep } from '../../../plan/transaction.ts'
-import type { Step } from '../../../plan/transaction.ts'
-import { waitUntil } from '../../../plan/wait.ts'
 import { SYSTEMD_REMEDIES } from '../platform.ts'
 
 /** Peers redial several times per second once they have learned the new URL. */

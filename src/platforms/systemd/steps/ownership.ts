@@ -2,10 +2,10 @@ import { constants } from 'node:fs'
 import type { Stats } from 'node:fs'
 import { open, readdir, stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
+import type { Transaction } from '../../../cluster/plan/transaction.ts'
 import * as durable from '../../../lib/durable.ts'
 import { ignoreCodes } from '../../../lib/errors.ts'
 import type { UserIdentity } from '../../../lib/privileges.ts'
-import type { Transaction } from '../../../plan/transaction.ts'
 
 type Visitor = (file: FileHandle, stats: Stats) => Promise<void>
 

@@ -1,13 +1,13 @@
 /** Records the local members' access flags during the install, so that a join can follow it at once. */
 import type { ClusterView } from '../../../admission/rules/types.ts'
+import { applyStep } from '../../../cluster/plan/transaction.ts'
+import type { Step } from '../../../cluster/plan/transaction.ts'
 import { withEtcd } from '../../../etcd/connect.ts'
 import type { EtcdOptions } from '../../../etcd/connect.ts'
 import { listMissingRecords, storeRecord } from '../../../etcd/local/flag-records.ts'
 import { readLocalSettings } from '../../../etcd/local/processes.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
 import { sanitize } from '../../../lib/sanitize.ts'
-import { applyStep } from '../../../plan/transaction.ts'
-import type { Step } from '../../../plan/transaction.ts'
 
 /** Plans to store the access flags of each local voter, unless a server would already read the same ones. */
 export async function recordLocalAccessFlags (view: ClusterView, etcd: EtcdOptions): Promise<Step[]> {

@@ -1,9 +1,9 @@
 /** The account that the services run as. */
+import { applyStep } from '../../../cluster/plan/transaction.ts'
+import type { Step } from '../../../cluster/plan/transaction.ts'
 import * as durable from '../../../lib/durable.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
 import type { UserIdentity } from '../../../lib/privileges.ts'
-import { applyStep } from '../../../plan/transaction.ts'
-import type { Step } from '../../../plan/transaction.ts'
 import { runSystemTool } from '../systemctl.ts'
 
 const ROOT: UserIdentity = { uid: 0, gid: 0, groups: [0] }

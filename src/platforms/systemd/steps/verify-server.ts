@@ -1,7 +1,7 @@
 /** Verifies an installed join API, without mistaking a slow etcd for a failed installation. */
+import { verifyStep } from '../../../cluster/plan/transaction.ts'
+import type { Step } from '../../../cluster/plan/transaction.ts'
 import { errorCode } from '../../../lib/errors.ts'
-import { verifyStep } from '../../../plan/transaction.ts'
-import type { Step } from '../../../plan/transaction.ts'
 import type { Readiness } from '../../../server/health.ts'
 import { SERVICES } from '../units.ts'
 import { waitForService } from '../wait.ts'

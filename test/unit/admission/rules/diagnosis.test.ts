@@ -4,7 +4,7 @@ import {
   explainForeignLearner, explainNoContact, hasNoContact
 } from '../../../../src/admission/rules/diagnosis.ts'
 import type { JoinRecord, ObservedMember } from '../../../../src/admission/rules/types.ts'
-import { collectFindings } from '../../../../src/status/cluster-findings.ts'
+import { collectFindings } from '../../../../src/api/status/cluster-findings.ts'
 import { dead, lockHeldFor, policy, records, unstarted, view, voter } from '../../../support/views.ts'
 
 function diagnose (member: ObservedMember, record: Partial<JoinRecord> = {}, { isK0s = true } = {}): string {

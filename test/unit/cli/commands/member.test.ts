@@ -1,8 +1,8 @@
 import t from 'tap'
 import { findMember } from '../../../../src/admission/find-member.ts'
+import { reportMembers } from '../../../../src/api/status/report.ts'
 import { describeExemptVoters, describeOutageAfterRemoval } from '../../../../src/cli/commands/member.ts'
 import { hexId } from '../../../../src/lib/etcd.ts'
-import { reportMembers } from '../../../../src/status/report.ts'
 import { records, unstarted, view, voter } from '../../../support/views.ts'
 
 t.test('finds started and unstarted members by the name or ID that `member list` shows', async t => {

@@ -1,8 +1,8 @@
 import t from 'tap'
+import type { RevokeTokenResult, TokenStore } from '../../../../src/api/tokens/store.ts'
 import { revokeAll, revokeEach } from '../../../../src/cli/commands/token-revoke.ts'
 import type { Revocation } from '../../../../src/cli/commands/token-revoke.ts'
 import type { TokenAccess } from '../../../../src/cli/token-store.ts'
-import type { RevokeTokenResult, TokenStore } from '../../../../src/tokens/store.ts'
 
 type Revoke = (id: string) => Promise<RevokeTokenResult>
 

@@ -1,6 +1,6 @@
 import t from 'tap'
-import type { ElectionReport } from '../../../../src/bootstrap/election/report.ts'
 import { formatElection, toElectionStatus } from '../../../../src/cli/output/election.ts'
+import type { ElectionReport } from '../../../../src/cluster/bootstrap/election/report.ts'
 
 const report: ElectionReport = {
   polledAt: '1970-01-01T00:01:00Z',

@@ -7,7 +7,7 @@ import {
 } from '../../../../src/member/certificates/authorities.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { createCa, reissueCa } from '../../../../src/pki/certificates.ts'
-import { storeCas } from '../../../../src/trust/member-store.ts'
+import { storeCas } from '../../../../src/pki/trust/member-store.ts'
 import { createFakeCluster } from '../../../support/fake-cluster.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
 

@@ -18,7 +18,7 @@ import { parseCsr } from '../../../../src/pki/csr.ts'
 import { readPair, writePair } from '../../../../src/pki/files.ts'
 import type { KeyPairPaths } from '../../../../src/pki/files.ts'
 import { localNames } from '../../../../src/pki/leaf.ts'
-import { storeCas } from '../../../../src/trust/member-store.ts'
+import { storeCas } from '../../../../src/pki/trust/member-store.ts'
 import { writeMemberFile } from '../../../support/member-file.ts'
 import { joinPlatform } from '../fixtures.ts'
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import t from 'tap'
 import type { MemberStatus } from '../../../../src/admission/rules/types.ts'
-import { diagnoseDivergence } from '../../../../src/doctor/consistency.ts'
+import { diagnoseDivergence } from '../../../../src/cli/doctor/consistency.ts'
 import type { Member } from '../../../../src/lib/etcd.ts'
 import { compareMembers } from '../../../../src/member/etcd/consistency.ts'
 import type { HashResponse } from '../../../../src/member/etcd/hash.ts'

@@ -6,9 +6,9 @@ import type { CaDecision, CaFacts } from '../../../../src/member/state/certifica
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { readPair } from '../../../../src/pki/files.ts'
-import { hasCaKeys, locateMemberCas } from '../../../../src/trust/layout.ts'
-import { storeCas } from '../../../../src/trust/member-store.ts'
-import { createClusterPki } from '../../../../src/trust/pki-dir.ts'
+import { hasCaKeys, locateMemberCas } from '../../../../src/pki/trust/layout.ts'
+import { storeCas } from '../../../../src/pki/trust/member-store.ts'
+import { createClusterPki } from '../../../../src/pki/trust/pki-dir.ts'
 import { listCrashStates } from '../../../support/flushes.ts'
 import { loadPki } from '../fixtures.ts'
 

@@ -1,7 +1,7 @@
 import t from 'tap'
+import { collectFindings } from '../../../../src/api/status/cluster-findings.ts'
 import { adviseOnAbsentPod, diagnosePlacement } from '../../../../src/platforms/kubernetes/nodes.ts'
 import { findPod } from '../../../../src/platforms/kubernetes/pod.ts'
-import { collectFindings } from '../../../../src/status/cluster-findings.ts'
 import { dead, policy, view, voter } from '../../../support/views.ts'
 
 const pod = findPod({ LOCKKEEPER_POD_STATEFUL_SET: 'etcd', LOCKKEEPER_POD_NAMESPACE: 'prod' })!

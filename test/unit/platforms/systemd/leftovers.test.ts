@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t from 'tap'
-import { applyStep, runTransaction } from '../../../../src/plan/transaction.ts'
+import { applyStep, runTransaction } from '../../../../src/cluster/plan/transaction.ts'
 import { createRollbackPath, ensureAbsent } from '../../../../src/platforms/systemd/steps/files.ts'
 import { planLeftoverRemoval } from '../../../../src/platforms/systemd/steps/leftovers.ts'
 import type { Teardown } from '../../../support/etcd.ts'

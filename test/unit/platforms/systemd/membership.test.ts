@@ -5,8 +5,8 @@ import { replaceCas } from '../../../../src/member/state/certificates.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { moveDataAside } from '../../../../src/member/storage/data-dir.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
+import { storeCas } from '../../../../src/pki/trust/member-store.ts'
 import { restoreMemberDir, snapshotMemberDir } from '../../../../src/platforms/systemd/steps/membership.ts'
-import { storeCas } from '../../../../src/trust/member-store.ts'
 import { listCrashStates } from '../../../support/flushes.ts'
 
 type Files = Record<string, string>

@@ -1,8 +1,8 @@
 /** A power failure can follow any step, so the order of an uninstall decides what boots, and what a rerun finds. */
 import t from 'tap'
-import type { Plan } from '../../../../src/plan/plan.ts'
-import { applyStep } from '../../../../src/plan/transaction.ts'
-import type { Step } from '../../../../src/plan/transaction.ts'
+import type { Plan } from '../../../../src/cluster/plan/plan.ts'
+import { applyStep } from '../../../../src/cluster/plan/transaction.ts'
+import type { Step } from '../../../../src/cluster/plan/transaction.ts'
 import * as files from '../../../../src/platforms/systemd/steps/files.ts'
 import * as program from '../../../../src/platforms/systemd/steps/program.ts'
 import * as systemd from '../../../../src/platforms/systemd/systemctl.ts'

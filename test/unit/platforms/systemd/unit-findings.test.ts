@@ -1,8 +1,8 @@
 import t from 'tap'
+import { createFinding } from '../../../../src/api/status/findings.ts'
+import type { Finding } from '../../../../src/api/status/findings.ts'
 import { diagnoseUnits } from '../../../../src/platforms/systemd/unit-findings.ts'
 import type { UnitState } from '../../../../src/platforms/systemd/unit-findings.ts'
-import { createFinding } from '../../../../src/status/findings.ts'
-import type { Finding } from '../../../../src/status/findings.ts'
 
 const FAILED = { ActiveState: 'failed', SubState: 'failed', Result: 'exit-code' }
 const RESTARTING = { ActiveState: 'activating', SubState: 'auto-restart', Result: 'exit-code' }

@@ -1,4 +1,5 @@
 import t from 'tap'
+import type { JoinToken } from '../../../../../src/api/tokens/join-token.ts'
 import { RefusedError } from '../../../../../src/lib/errors.ts'
 import { JoinError } from '../../../../../src/member/errors.ts'
 import type { JoinEvent } from '../../../../../src/member/events.ts'
@@ -7,7 +8,6 @@ import type { MembershipGrant } from '../../../../../src/member/join/phases/requ
 import type { ServerPollOptions } from '../../../../../src/member/join/poll.ts'
 import type { MemberFile } from '../../../../../src/member/state/member-file.ts'
 import { createCa } from '../../../../../src/pki/certificates.ts'
-import type { JoinToken } from '../../../../../src/tokens/join-token.ts'
 import { startStubServer } from '../../../../support/joiner.ts'
 import type { StubResponse } from '../../../../support/joiner.ts'
 

@@ -1,0 +1,40 @@
+/** Decides when a member may be defragmented, without side effects. */
+import {
+  areDisconnected, explainStaleView, formatJoiner, formatMember, missingVoters, missingVotersSuffix, pendingMembers,
+  voters
+} from '../../admission/rules/quorum.ts'
+import { mustWait } from '../../admission/rules/types.ts'
+import type { ClusterView, Wait } from '../../admission/rules/types.ts'
+import { checkDefragInProgress } from '../../admission/rules/verdict.ts'
+
+/**
+ * Returns the join, removal or defragmentation that must finish before the caller may take the join lock, if any.
+ *
+ * A learner does not count during a NOSPACE alarm. It cannot be promoted until the alarm is cleared, and its reconciler
+ * holds the lock all that time, so waiting for it would deadlock.
+ */
+export function findCompetingOperation (view: ClusterView): Wait | undefined {
+  const defrag = checkDefragInProgress(view)
+  if (defrag !== undefined) return defrag
+  const learner = pendingMembers(view).find(({ isLearner }) => isLearner)
+  if (learner === undefined) {
+    return view.lock && mustWait('JoinInProgress', `${view.lock.value.node} is joining or leaving`)
+  }
+  if (view.alarms.includes('NOSPACE')) return undefined
+  return mustWait('JoinInProgress', `${formatJoiner(view, learner)} is joining`)
+}
+
+/** Returns the reason that no voter can safely be taken offline, or undefined if all voters are healthy. */
+export function findDegradation (view: ClusterView): Wait | undefined {
+  if (view.alarms.includes('CORRUPT')) return mustWait('Alarm', 'etcd has an active CORRUPT alarm')
+  if (view.stale) return explainStaleView(view)
+  if (missingVoters(view).length > 0) {
+    return mustWait('MemberDown', `the cluster is degraded${missingVotersSuffix(view)}`)
+  }
+  for (const voter of voters(view)) {
+    const peer = voters(view).find(candidate => areDisconnected(voter, candidate))
+    if (peer === undefined) continue
+    return mustWait('MemberDown', `${formatMember(voter)} and ${formatMember(peer)} are not connected to each other`)
+  }
+  return undefined
+}

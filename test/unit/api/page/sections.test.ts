@@ -1,0 +1,130 @@
+import t from 'tap'
+import { mustWait } from '../../../../src/admission/rules/types.ts'
+import type { ClusterView } from '../../../../src/admission/rules/types.ts'
+import { renderOutage } from '../../../../src/api/page/banner.ts'
+import { renderSections } from '../../../../src/api/page/sections.ts'
+import {
+  dead, fakeMemberId, lockHeldFor, policy, records, unreachable, unstarted, view, voter
+} from '../../../support/views.ts'
+
+const m1 = voter('m1')
+const m2 = voter('m2')
+const m3 = voter('m3')
+const threeVoters = [m1, m2, m3]
+
+t.test('the summary reports each problem together with its remediation', async t => {
+  const neverStarts = view([...threeVoters, unstarted('m4', { unreachableForMs: 60_000 })], {
+    lock: lockHeldFor('m4'),
+    records: records({ m4: {} })
+  })
+  const cases: Record<string, readonly [clusterView: ClusterView, expected: RegExp]> = {
+    'a healthy cluster': [view(threeVoters), /3 voters, failure tolerance: 1.*Ready to admit/s],
+    'a voter is down': [
+      view([m1, m2, dead(m3)]),
+      /failure tolerance: 0.*m3 \(\w+\) is down.*Start.*<code>lockkeeper member remove \w+<\/code>/s
+    ],
+    'no quorum': [view([m1, dead(m2), dead(m3)], { stale: true }), /No quorum.*m2 .*Start.*without quorum/s],
+    'a joiner never starts': [
+      neverStarts,
+      /m4 was admitted.*not started.*\blog\b.*https:\/\/m4\.example:2380/s
+    ],
+    'NOSPACE': [view(threeVoters, { alarms: ['NOSPACE'] }), /NOSPACE.*<code>lockkeeper defrag/s],
+    'paused': [
+      view(threeVoters, { pause: { user: 'me', reason: 'an upgrade', since: '' } }),
+      /paused by me: an upgrade.*<code>lockkeeper resume/s
+    ],
+    'a full cluster':
+      [view(['1', '2', '3', '4', '5', '6', '7'].map(name => voter(name))), /blocked.*\b7\b.*Remove a member/s]
+  }
+  for (const [name, [clusterView, expected]] of Object.entries(cases)) {
+    t.match(renderSections(clusterView, policy).summary, expected, name)
+  }
+})
+
+t.test('the banner follows the worst finding, and says whether admission is blocked', async t => {
+  const fiveVoters = [...threeVoters, voter('m4'), voter('m5')]
+  const joining = { lock: lockHeldFor('n'), records: records({ n: {} }) }
+  const pause = { user: 'me', reason: 'an upgrade', since: '' }
+  const cases: Record<string, readonly [clusterView: ClusterView, level: string, subtitle: string]> = {
+    'healthy': [view(fiveVoters), 'ok', 'Ready to admit new members.'],
+    'a join': [view([...fiveVoters, unstarted('n')], joining), 'ok', 'A join is in progress.'],
+    'a stuck join': [
+      view([...fiveVoters, unstarted('n', { unreachableForMs: 60_000 })], joining),
+      'warning',
+      'Admission is blocked: the join of n is stuck.'
+    ],
+    'paused': [view(fiveVoters, { pause }), 'warning', 'Admission is blocked.'],
+    'paused during a join':
+      [view([...fiveVoters, unstarted('n')], { ...joining, pause }), 'warning', 'Admission is blocked. An earlier'],
+    'one of five is down': [view([dead(m1), ...fiveVoters.slice(1)]), 'warning', 'Admission is open.'],
+    'one of five is down during a join':
+      [view([dead(m1), ...fiveVoters.slice(1), unstarted('n')], joining), 'warning', 'A join is in progress.'],
+    'one of three is down': [view([m1, m2, dead(m3)]), 'warning', 'Admission is blocked.'],
+    'quorum is unknown': [view(threeVoters, { stale: true }), 'warning', 'Admission is blocked.'],
+    'quorum is lost': [view([m1, dead(m2), dead(m3)], { stale: true }), 'critical', 'Admission is blocked.'],
+    'an alarm': [view(threeVoters, { alarms: ['NOSPACE'] }), 'critical', 'Admission is blocked.']
+  }
+  for (const [name, [clusterView, level, subtitle]] of Object.entries(cases)) {
+    const { summary } = renderSections(clusterView, policy)
+    t.match(summary, `class="banner ${level}"`, name)
+    t.match(summary, `class="subtitle">${subtitle}`, name)
+  }
+})
+
+t.test('without quorum, only the members are rendered, and their advice is given once', async t => {
+  for (const silence of [dead, unreachable]) {
+    const sections = renderSections(view([m1, silence(m2), silence(m3)], { stale: true }), policy)
+    t.same(Object.keys(sections), ['summary', 'members'])
+    t.equal(sections.summary.match(/cannot be removed/g)?.length, 1)
+  }
+})
+
+t.test('a queued joiner has an estimate only while something other than itself delays it', async t => {
+  const queue = [{ node: 'q', peerAddress: '', replica: '', since: '', key: 'q', createRevision: 1n, leaseId: '1' }]
+  const joining = { queue, lock: lockHeldFor('n'), records: records({ n: {} }) }
+  const render = (clusterView: ClusterView): string | undefined => renderSections(clusterView, policy).admission
+  t.match(render(view([...threeVoters, unstarted('n', { observedForMs: 0 })], joining)), /about \d+ s remaining/)
+  t.match(render(view(threeVoters, { queue })), 'waiting for its next request')
+  t.match(render(view(threeVoters, { queue, pause: { user: '', reason: '', since: '' } })), 'no estimate')
+})
+
+t.test('a joiner that a later one has overtaken gets no countdown, and delays no other', async t => {
+  const at = (second: number): string => new Date(second * 1_000).toISOString()
+  const entry = (node: string, second: number) =>
+    ({ node, peerAddress: '', replica: '', since: at(second), key: node, createRevision: BigInt(second), leaseId: '1' })
+  const members = [...threeVoters, unstarted('n', { observedForMs: 0 })]
+  const joining = { lock: lockHeldFor('n'), records: records({ n: { requestedAt: at(2) } }) }
+  const render = (...queue: ClusterView['queue']): unknown =>
+    renderSections(view(members, { ...joining, queue }), policy).admission?.match(/no estimate|about \d+ s/g)
+  const [countdown] = render(entry('live', 3)) as string[]
+  t.match(countdown, /^about/)
+  t.same(render(entry('gone', 1), entry('live', 3)), ['no estimate', countdown])
+
+  const lock = { value: { node: 'n', peerAddress: 'https://n:2380', replica: '', since: at(2) }, createRevision: 2n }
+  t.match(renderSections(view(threeVoters, { lock, queue: [entry('gone', 1)] }), policy).admission, 'no estimate',
+    'before the member is added')
+})
+
+t.test('a join shows that its member is gone', async t => {
+  const history = { records: records({ m3: { promotedAt: '' } }) }
+  t.match(renderSections(view([m1, m2], history), policy).joins, 'promoted to voter; no longer a member')
+  t.notMatch(renderSections(view(threeVoters, history), policy).joins, 'no longer')
+})
+
+t.test('escapes untrusted strings in both text and attributes', async t => {
+  const name = '"\' onload=alert(1) `><img src=x onerror=alert(1)>'
+  const hostile = { node: name, peerAddress: name, replica: name, since: name }
+  const clusterView = view([voter(name, { peerUrls: [name], version: name }), dead(voter(name)), unstarted('n')], {
+    records: records({ [name]: { message: name, addedAt: name, evictedAt: name }, n: { node: name, addedAt: name } }),
+    lock: { value: { ...hostile, memberId: fakeMemberId('n'), message: name }, createRevision: 5n },
+    queue: [{ ...hostile, key: name, createRevision: 6n, leaseId: '1' }],
+    replicas: [{ id: name, address: name, version: name, caFingerprint: name }],
+    pause: { user: name, reason: name, since: name }
+  })
+  const outage = mustWait('NoQuorum', name)
+  const sections = { ...renderSections(clusterView, policy), outage: renderOutage(outage) }
+  for (const [id, fragment] of Object.entries(sections)) {
+    t.match(fragment, /onload/, `${id} includes the escaped string`)
+    t.notMatch(fragment, /<img|onload=/, id)
+  }
+})
