@@ -1,8 +1,8 @@
 /** GET /v1beta1/k0s/data: tells a reset controller whether this one has etcd data, even while k0s is stopped. */
-import { dirname } from 'node:path'
+import { readdir } from 'node:fs/promises'
 import type { FastifyPluginAsync } from 'fastify'
 import { PEER_LIMIT } from '../../api/plugins/rate-limit.ts'
-import { hasWal } from '../../member/storage/data-dir.ts'
+import { ignoreCodes } from '../../lib/errors.ts'
 import type { K0sConfig } from './config.ts'
 import { DATA_PATH, DATA_STATEMENT } from './controllers.ts'
 import { findDataPaths } from './launch.ts'
@@ -16,7 +16,8 @@ export function createDataRoute (config: K0sConfig, recordDir: string): FastifyP
     app.get(DATA_PATH, { config: { roles: 'public', rateLimit: PEER_LIMIT }, schema: SCHEMA }, async () => {
       // A server outlives `k0s reset` and changes to k0s's configuration, so it looks again at each request.
       const walDir = (await readStartRecord(recordDir))?.walDir ?? findDataPaths(config, {})?.walDir
-      return { hasData: walDir !== undefined && hasWal(dirname(walDir), walDir) }
+      const names = walDir === undefined ? [] : await readdir(walDir).catch(ignoreCodes('ENOENT')) ?? []
+      return { hasData: names.some(name => name.endsWith('.wal')) }
     })
   }
 }
