@@ -48,7 +48,7 @@ interface AdmissionAttempt {
   readonly lock: JoinLock
 }
 
-export type AdmissionResult = { readonly kind: 'admitted', readonly join: ActiveJoin } | Wait | Refusal
+type AdmissionResult = { readonly kind: 'admitted', readonly join: ActiveJoin } | Wait | Refusal
 
 type AddResult = { readonly kind: 'added', readonly memberId: MemberId } | Wait | Refusal
 

@@ -7,7 +7,7 @@ import type { HostResolver } from './ports.ts'
 import { validatePeerAddresses } from './rules/peer-url.ts'
 import type { Roster } from './rules/types.ts'
 
-export interface NamingContext {
+interface NamingContext {
   readonly roster: Roster
   /** `--peer-cidr`; empty allows any address. */
   readonly peerCidr: readonly string[]
@@ -20,7 +20,7 @@ export interface NamingContext {
   readonly resolveHost: HostResolver
 }
 
-export type NameDecision =
+type NameDecision =
   | { readonly kind: 'approved', readonly host: string, readonly names: readonly string[] }
   | { readonly kind: 'denied', readonly message: string }
 

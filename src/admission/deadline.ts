@@ -11,7 +11,7 @@ const RESPONSE_GRACE_MS = 1_000
 const MIN_RESPONSE_TIMEOUT_MS = 5_000
 
 /** Why a request ended before it had an outcome. */
-export type Interruption = { readonly kind: 'timeout' } | { readonly kind: 'disconnected' }
+type Interruption = { readonly kind: 'timeout' } | { readonly kind: 'disconnected' }
 
 /**
  * A request may wait for its turn until its hold expires. It then has a grace period to finish the current step.

@@ -74,7 +74,7 @@ export const JOIN_STEPS = {
 
 export type JoinStep = keyof typeof JOIN_STEPS
 
-export interface JoinStepFields {
+interface JoinStepFields {
   readonly node: string | undefined
   /** Correlates a joiner's log records, including those written before it has a member ID. */
   readonly peerUrl: string

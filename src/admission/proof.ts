@@ -30,7 +30,7 @@ const LASTING_FAILURES: readonly FailureKind[] = ['no-space', 'corrupt', 'auth']
 /** The markers of one step. Keep it between attempts, so that a slow member has time to reach the same marker. */
 export type ProofState = Map<MemberId, ProofTarget>
 
-export interface ProofRequest {
+interface ProofRequest {
   readonly view: ClusterView
   /** The members that the step can count on. They must be ready in `view`. */
   readonly members: readonly ObservedMember[]

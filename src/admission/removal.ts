@@ -32,7 +32,7 @@ const RETRY_INTERVAL_MS = 200
 const SYNC_GRACE_MS = 10_000
 
 /** What stopped a removal. `mayBeRemoved` is set if etcd may have applied a call without responding to it. */
-export type RemovalBlocker = Wait & { readonly mayBeRemoved?: true } | Refusal
+type RemovalBlocker = Wait & { readonly mayBeRemoved?: true } | Refusal
 
 export interface RemovalOptions {
   /** How long to retry while the removal is blocked. */

@@ -77,7 +77,7 @@ export interface JoinStatus {
   readonly missingVoters: readonly MemberId[]
 }
 
-export interface PendingJoin {
+interface PendingJoin {
   readonly node: string
   readonly peerAddress: string
   /** Undefined until MemberAdd succeeds. */
@@ -96,7 +96,7 @@ export interface DryRunResult {
 }
 
 /** The cluster properties that the joiner's etcd must be compatible with. */
-export interface EtcdProfile extends EtcdSettings {
+interface EtcdProfile extends EtcdSettings {
   /** The distinct versions of the reachable members, such as 3.6.17. */
   readonly versions: readonly string[]
   /** The largest database size among the members in bytes, or 0 if no member reports a size. */

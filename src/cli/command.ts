@@ -1,7 +1,7 @@
 import { Command } from 'commander'
 
 /** What main.ts does before it runs a command. */
-export interface CommandTraits {
+interface CommandTraits {
   /**
    * When the command stops being root; see src/lib/privileges.ts.
    * - A function drops privileges before the action, given the flags.

@@ -43,7 +43,7 @@ export interface TargetFlags {
   readonly binDir?: string
 }
 
-export interface TargetRequest {
+interface TargetRequest {
   readonly flags: TargetFlags
   /** The arguments after `--`. */
   readonly etcdFlags: readonly string[]
@@ -55,7 +55,7 @@ export interface TargetRequest {
   readonly run: Command
 }
 
-export interface RestoreTarget {
+interface RestoreTarget {
   readonly scope: InstallerScope
   /** Call it only once the installer's lock is held. */
   readonly openHost: () => Promise<RestoreHost>

@@ -28,7 +28,7 @@ import { createProber } from './probe/prober.ts'
  * - probe: the caller is finding out which cluster responds, or accepts only what a CA has signed.
  * - private: the caller has started this etcd itself.
  */
-export type Unbound = 'attached' | 'probe' | 'private'
+type Unbound = 'attached' | 'probe' | 'private'
 
 export interface EtcdOptions extends Credentials {
   /** One or more client URLs: `http://host:port`, `https://host:port` or `unixs:///path`. */

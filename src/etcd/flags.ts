@@ -13,7 +13,7 @@ export interface MemberTls {
 }
 
 /** The inputs from which a member's default settings are derived. Both URLs are the advertised ones. */
-export interface EtcdMemberSpec {
+interface EtcdMemberSpec {
   readonly name: string
   readonly dataDir: string
   readonly peerUrl: string

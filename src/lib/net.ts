@@ -24,7 +24,7 @@ export function isTlsUrl (url: string): boolean {
   return /^(https|unixs):/i.test(url)
 }
 
-export interface TlsSocketAddress {
+interface TlsSocketAddress {
   readonly path: string
   /** The name that the server's certificate must have. As in etcd's client, that is the file name, without a port. */
   readonly host: string

@@ -3,7 +3,7 @@ import { isIP, isIPv4 } from 'node:net'
 import { listInterfaceAddresses, preferSubnets } from './net.ts'
 import type { InterfaceAddress } from './net.ts'
 
-export type OwnAddresses =
+type OwnAddresses =
   | { readonly kind: 'known', readonly addresses: readonly string[] }
   /** Each of the `addresses` may be the virtual one. */
   | { readonly kind: 'ambiguous', readonly addresses: readonly string[] }

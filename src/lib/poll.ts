@@ -4,7 +4,7 @@ import type { Clock } from './clock.ts'
 
 const INITIAL_BACKOFF_MS = 1_000
 
-export interface PollingOptions {
+interface PollingOptions {
   /** The pause between the end of one attempt and the start of the next. */
   readonly intervalMs: number
   /** The first attempt that fails after this time is the last. By default there is no limit. */

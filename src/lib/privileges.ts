@@ -18,7 +18,7 @@ export interface UserIdentity {
   readonly groups: readonly number[]
 }
 
-export interface StateOwner extends UserIdentity {
+interface StateOwner extends UserIdentity {
   /** The user name, or the uid if there is no account. */
   readonly name: string
   /** The path whose ownership gives this user control. */

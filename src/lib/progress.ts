@@ -3,7 +3,7 @@ import { formatSize } from './size.ts'
 const MIN_INTERVAL_MS = 1_000
 
 /** Receives the number of bytes that an activity, such as `verifying`, has processed so far. */
-export type ByteProgress = (activity: string, bytes: number, totalBytes: number) => void
+type ByteProgress = (activity: string, bytes: number, totalBytes: number) => void
 
 /** Returns a listener that reports each further tenth as `verifying: 40% of 2 GB`, at most once a second. */
 export function reportPercent (report: (message: string) => void, now = () => performance.now()): ByteProgress {

@@ -28,7 +28,7 @@ export interface SnapshotEvent {
   readonly percent?: number | undefined
 }
 
-export type WarningCode =
+type WarningCode =
   | 'AddressNotLocal' // The peer URL works only behind NAT.
   | 'BackupFailed' // A scheduled backup failed or was skipped. The next sync tries again.
   | 'CaKeysSetAside' // The CA keys of an earlier membership were renamed.

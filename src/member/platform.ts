@@ -29,7 +29,7 @@ export interface Platform {
   unfence: (member: AdmittedMember, request: UnfenceRequest) => Promise<string | undefined>
 }
 
-export interface InstalledServices {
+interface InstalledServices {
   /**
    * Keeps the services from restarting a member that has left. Never rejects.
    * @returns a sentence on the outcome, if there was anything to do
@@ -63,7 +63,7 @@ export interface Orchestrator {
 /** A service that the member needs, and that the installer has not set up. `sync` may also have been stopped. */
 export type MissingService = 'member' | 'server' | 'sync'
 
-export interface RecordedChoice {
+interface RecordedChoice {
   /** The time of the notice, in milliseconds since the epoch. */
   readonly atMs: number
   /** The peer URLs of all nodes that the orchestrator runs. The other cluster has no members elsewhere. */

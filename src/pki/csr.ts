@@ -9,7 +9,7 @@ import { CURVES } from './key-types.ts'
 import { decodePem } from './pem.ts'
 
 /** `names` are the subject alternative names that were requested. The subject and other extensions are ignored. */
-export type ParsedCsr = Result<{ publicKey: KeyObject, names: readonly string[] }>
+type ParsedCsr = Result<{ publicKey: KeyObject, names: readonly string[] }>
 
 /** Bounds parsing time. Large enough for an RSA-8192 key and 300 IPv6 addresses. */
 const MAX_DER_BYTES = 8 * 1024

@@ -13,7 +13,7 @@ const POLL_INTERVAL_MS = 30_000
 /** A partially written bundle can look valid, so a change is applied only after two identical reads. */
 const CONFIRM_DELAY_MS = 2_000
 
-export interface Renewable<T> {
+interface Renewable<T> {
   /** Names the certificate in log messages. */
   readonly description: string
   /** May reject while a pair of files is being replaced. */

@@ -36,7 +36,7 @@ export interface Environment {
   prepareRestore?: (hostOption: string | undefined) => Promise<FixedRestoreTarget>
 }
 
-export interface FixedRestoreTarget {
+interface FixedRestoreTarget {
   /** Where the lock is that excludes another restore. */
   readonly lockDir: string
   readonly openHost: () => Promise<RestoreHost>

@@ -31,7 +31,7 @@ import { monitorSlowdowns } from './slowdown-monitor.ts'
 /** Must fit within the two-second shutdown timeout. Leases that are not revoked in time simply expire. */
 const ADMISSION_CLOSE_TIMEOUT_MS = 500
 
-export interface ServiceOptions
+interface ServiceOptions
   extends EtcdSource, Pick<Backend, 'settings' | 'savedSettings'>, Pick<StartOptions, 'startupWaitMs'> {
   readonly onMembershipChange?: AdmissionDeps['onMembershipChange']
   /** Set if tokens are not stored in etcd. */
@@ -40,7 +40,7 @@ export interface ServiceOptions
   readonly replica: Pick<ReplicaInfo, 'address' | 'caFingerprint'>
 }
 
-export interface StartedServices extends Pick<ServerEtcd, 'etcdCa'> {
+interface StartedServices extends Pick<ServerEtcd, 'etcdCa'> {
   /** They list no URL of a server, because only the caller knows its own. */
   readonly services: Services
 }

@@ -43,7 +43,7 @@ interface PeerContact {
 }
 
 /** The accumulated probe history of one member. */
-export interface ProbeHistory extends Liveness, VoteReadiness, PeerContact {
+interface ProbeHistory extends Liveness, VoteReadiness, PeerContact {
   readonly firstSeenMs: number
   readonly lastProbeMs: number
   /** Whether any probe has confirmed that the member had the cluster's data. */

@@ -35,7 +35,7 @@ export interface ProofTarget {
   readonly progress: Progress
 }
 
-export type Progress = 'applied' | 'behind' | 'unknown'
+type Progress = 'applied' | 'behind' | 'unknown'
 
 /** Returns how recently a member must have made progress. That allows for the write, and for the probe after it. */
 export function maxProofAgeMs (probeTimeoutMs: number): number {
@@ -73,7 +73,7 @@ export function needsLease (member: Probe, previous: ProofTarget | undefined, ma
 }
 
 /** What a member responded after its marker was written. */
-export interface MarkerProbe extends Pick<Probe, 'status'> {
+interface MarkerProbe extends Pick<Probe, 'status'> {
   /** Undefined if the member did not respond, or was not asked. */
   readonly hasLease: boolean | undefined
   readonly sentAtMs: number

@@ -39,7 +39,7 @@ export type PeerPortState = 'unreachable' | 'unidentified' | 'uninitialized' | '
  * - refused: the host is up, and nothing listens there.
  * - stalled: a process listens there, but did not respond in time.
  */
-export type PeerPortFailure = 'refused' | 'stalled'
+type PeerPortFailure = 'refused' | 'stalled'
 
 /** etcd's measurements of its own performance. All are totals since its process started. */
 export interface PerformanceCounters {
@@ -173,7 +173,7 @@ export interface LockValue extends JoinerIdentity {
   readonly message?: string | undefined
 }
 
-export interface LockState {
+interface LockState {
   readonly value: LockValue
   readonly createRevision: bigint
 }
@@ -205,7 +205,7 @@ export interface StoredBlockedJoiner extends BlockedJoiner {
 }
 
 /** The time that a joiner must still wait before it can replace a voter. */
-export interface ReplacementDelay {
+interface ReplacementDelay {
   readonly memberId: MemberId
   readonly remainingMs: number
   /** Whether the joiner proved that it owns the voter or runs on its host. */

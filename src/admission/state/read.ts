@@ -19,7 +19,7 @@ import { decodeProgress, ROTATION_PREFIX } from './rotation.ts'
 import { decodeSettings, resolveRecord, SETTINGS_READS } from './stored-settings.ts'
 
 /** The part of the view that is stored under Lockkeeper's prefix. */
-export type StoredState = Pick<
+type StoredState = Pick<
   ClusterView,
   | 'lock' | 'pendingOwner' | 'queue' | 'blockedJoiners' | 'replacements' | 'cleanups' | 'successors' | 'pause'
   | 'rotation' | 'replicas' | 'settings' | 'settingsSource' | 'records' | 'unleasedKeys'

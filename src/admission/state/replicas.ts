@@ -15,7 +15,7 @@ export const REPLICAS_PREFIX = 'replicas/'
 const TTL_MS = 30_000
 const RETRY_INTERVAL_MS = 2_000
 
-export interface Registration {
+interface Registration {
   /** Registers the replica again if `view` lacks it. An etcd client can delete the key without ending its lease. */
   restoreIfDeleted: (view: ClusterView | undefined) => Promise<void>
   /** Adds the report to the earlier ones and stores them in the registration, unless `view` has them. */

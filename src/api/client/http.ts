@@ -13,7 +13,7 @@ import { urlHost } from '../../lib/net.ts'
 import { enforceResponseBudget } from '../../lib/response-budget.ts'
 import { clientContext, expectHost } from '../../pki/tls.ts'
 
-export interface HttpRequest {
+interface HttpRequest {
   /** Defaults to GET. */
   readonly method?: 'GET' | 'POST' | 'DELETE'
   readonly headers?: Readonly<Record<string, string>>

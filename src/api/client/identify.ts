@@ -25,7 +25,7 @@ export const FOREIGN_RESPONDER_MESSAGES = {
   other: 'another server responded instead of Lockkeeper'
 } as const
 
-export type ApiIdentity =
+type ApiIdentity =
   /** `cert` is the certificate that the API presented, in DER format. See also {@link CLUSTER_ID_HEADER}. */
   | { readonly ok: true, readonly responder: Responder, readonly cert: Buffer, readonly clusterId?: string | undefined }
   /** `hasResponded` is true if something is there, but has the wrong certificate or protocol. */

@@ -24,7 +24,7 @@ const SPLIT_BRAIN = createFinding(
 )
 
 /** HTML fragments, keyed by the ID of the element that each one fills. A section that is not current is absent. */
-export interface Sections {
+interface Sections {
   readonly summary: string
   readonly members?: string
   readonly admission?: string

@@ -16,7 +16,7 @@ import { SECURITY_HEADERS } from './security-headers.ts'
 const PROBLEM_JSON = 'application/problem+json'
 const PLAIN_TEXT = 'text/plain'
 
-export interface ProblemFields {
+interface ProblemFields {
   readonly retryAfterSeconds?: number
   readonly joinStatus?: JoinStatus
   /** Further members of the JSON body (RFC 9457, section 3.2). */

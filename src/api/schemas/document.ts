@@ -58,7 +58,7 @@ export const DOCUMENT_BASE: NonNullable<FastifyDynamicSwaggerOptions['openapi']>
 }
 
 /** The roles whose tokens an operation accepts, keyed by its method and path. */
-export type RolesByOperation = ReadonlyMap<string, readonly string[]>
+type RolesByOperation = ReadonlyMap<string, readonly string[]>
 
 /** Returns the security schemes. Swagger UI shows the description in its Authorize dialog. */
 export function describeSecurity (rolesByOperation: RolesByOperation): Record<string, object> {

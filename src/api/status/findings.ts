@@ -40,7 +40,7 @@ export function unavailableFinding ({ reason, detail }: Wait): Finding {
 }
 
 /** Findings that share their remediation, which then needs to be shown only once. */
-export interface FindingGroup {
+interface FindingGroup {
   readonly findings: readonly Finding[]
   readonly remediation: string
 }

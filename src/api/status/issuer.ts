@@ -23,7 +23,7 @@ const SEPARATE_CAS_GUIDE = '"Separate CAs for clients and peers" in docs/existin
 const SEPARATE_CAS_ERROR = 'the members use this CA only on their peer ports, so clients would not trust a new ' +
   `member. A server signs with only one CA. Give joiners their own certificates, as ${SEPARATE_CAS_GUIDE} describes`
 
-export interface IssuerCheckOptions {
+interface IssuerCheckOptions {
   /** The path of the CA certificate, for messages. */
   readonly caFile: string
   /** Returns the PEM-encoded certificates that this server presents to etcd's client and peer ports. */

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { findCaBundle } from '../../pki/discovery.ts'
 
 /** What is known of a `--pki-dir` in which only the top-level CA was found. */
-export interface PkiDirFacts {
+interface PkiDirFacts {
   /** The certificate of the top-level CA. */
   readonly caFile: string
   /** The value of `--etcd-ca`. */

@@ -28,19 +28,19 @@ interface AddressResult {
 }
 
 /** Another cluster behind the external URL. */
-export interface Namesake {
+interface Namesake {
   readonly clusterId: string
   readonly addresses: readonly string[]
   readonly isVerified: boolean
 }
 
-export interface SharedUrlSurvey {
+interface SharedUrlSurvey {
   readonly namesakes: readonly Namesake[]
   /** Says for each address that may hide another cluster why that is unknown. */
   readonly gaps: readonly string[]
 }
 
-export interface SharedUrlQuery {
+interface SharedUrlQuery {
   readonly url: string
   /** The PEM CA that verifies this cluster's servers. */
   readonly ca: string

@@ -32,7 +32,7 @@ const RETRY_DELAY_MS = 1_000
 /** A serializable read is the fallback during quorum loss. It uses one endpoint's state, which may be stale. */
 type Consistency = 'linearizable' | 'serializable'
 
-export type LookupResult =
+type LookupResult =
   | { readonly kind: 'found', readonly token: StoredToken }
   | { readonly kind: 'absent', readonly consistency: Consistency }
   | { readonly kind: 'failed', readonly failure: EtcdFailure }

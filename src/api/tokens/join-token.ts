@@ -31,7 +31,7 @@ export interface JoinToken {
   readonly fetchBearer?: ((signal: AbortSignal | undefined) => Promise<string>) | undefined
 }
 
-export type DecodedJoinToken = Result<{ token: JoinToken }>
+type DecodedJoinToken = Result<{ token: JoinToken }>
 
 /** Returns a token's distinct server URLs, in order of preference. */
 export function listServers ({ server, fallbackServers = [] }: Omit<JoinToken, 'ca' | 'bearer'>): string[] {

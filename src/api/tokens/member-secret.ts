@@ -25,7 +25,7 @@ export function isMemberToken (bearer: string): boolean {
   return MEMBER_TOKEN.test(bearer)
 }
 
-export interface RosterSource {
+interface RosterSource {
   /** Returns the last known roster, or undefined if the members are unknown. */
   readCached: () => Promise<Roster | undefined>
   /** Returns a view that is read after this call, or undefined if etcd is unavailable. */

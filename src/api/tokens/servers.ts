@@ -10,7 +10,7 @@ import type { JoinToken } from './join-token.ts'
 /** Keeps an etcd client from making tokens too large to decode. */
 const MAX_URL_LENGTH = 300
 
-export interface ServerSources {
+interface ServerSources {
   /** The URL of the load balancer, if there is one. */
   readonly externalUrl: string | undefined
   /** The URLs that this node knows without etcd, such as that of its own server. */

@@ -19,7 +19,7 @@ export interface TokenRequest {
   readonly description?: string
 }
 
-export interface InvalidField {
+interface InvalidField {
   readonly field: keyof TokenRequest
   readonly message: string
 }

@@ -125,7 +125,7 @@ async function checkDestination (file: string): Promise<void> {
  * @returns a warning if others can, and that is allowed
  * @throws LockkeeperError with the code `FileModeIgnored` if it is not
  */
-export async function checkFileMode (file: FileHandle, isAllowed: boolean): Promise<BackupWarning[]> {
+async function checkFileMode (file: FileHandle, isAllowed: boolean): Promise<BackupWarning[]> {
   const mode = (await file.stat()).mode & 0o777
   if ((mode & 0o077) === 0) return []
   const code = 'FileModeIgnored'

@@ -25,7 +25,7 @@ import { rotateCaCommand } from './rotate-ca.ts'
 const UNITS_MS = [['d', 86_400_000], ['h', 3_600_000], ['m', 60_000], ['s', 1_000]] as const
 
 /** An entry in the JSON output of `cert list` and `cert forget`. The times are in RFC 3339. */
-export interface ClientSummary extends Pick<ClientRecord, 'name' | 'host' | 'directory'> {
+interface ClientSummary extends Pick<ClientRecord, 'name' | 'host' | 'directory'> {
   readonly issuedAt: string
   readonly expiresAt: string
   readonly state: ExpiryState

@@ -22,13 +22,13 @@ const RENEW_ELSEWHERE = 'Renew it with the tool that created it, and restart etc
 const RESTART_OVERDUE_MS = 30 * 24 * 3_600_000
 
 /** A CA in PEM, with its role. */
-export interface NamedCa {
+interface NamedCa {
   readonly name: string
   readonly cert: string
 }
 
 /** The earliest expiry among the CAs that a member has loaded, in milliseconds since the epoch. */
-export interface LoadedCas {
+interface LoadedCas {
   readonly member: string
   readonly expiryMs: number
 }

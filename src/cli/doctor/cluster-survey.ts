@@ -55,7 +55,7 @@ import { checkRecordedFlags } from './recorded-flags.ts'
 import { checkFormerControllers, diagnoseRecovery } from './split-brain.ts'
 
 /** How this host runs its member and its server. */
-export interface LocalServices {
+interface LocalServices {
   /** Undefined if it has no member. */
   readonly platform: Platform | undefined
   /** The remedy that starts the server. */

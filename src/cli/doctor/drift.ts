@@ -18,7 +18,7 @@ import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { Remedies } from '../../member/remedies.ts'
 import type { DoctorContext } from './context.ts'
 
-export interface MemberFlags {
+interface MemberFlags {
   readonly name: string
   /** The flags that the member's etcd is known to be running with. */
   readonly flags: Settings

@@ -20,7 +20,7 @@ const LOW_FREE_INODES = 1_000
 const MAX_EXIT_MESSAGE_LENGTH = 600
 
 /** A member with the resolved host and the port of its peer URL. */
-export interface PeerEndpoint {
+interface PeerEndpoint {
   readonly member: ObservedMember
   readonly addresses: readonly string[]
   readonly port: number

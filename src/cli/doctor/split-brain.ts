@@ -21,7 +21,7 @@ import { diagnoseFencing, surveyFencing } from './fencing.ts'
 import type { FencingSurvey } from './fencing.ts'
 
 /** Another cluster with a copy of this one's data. */
-export interface OtherCluster extends ClusterAddresses, Pick<FenceRecord, 'otherNotices'> {
+interface OtherCluster extends ClusterAddresses, Pick<FenceRecord, 'otherNotices'> {
   readonly clusterId: string
   /** The notice between the two clusters, if there is one. */
   readonly notice?: FenceNotice | undefined

@@ -7,7 +7,7 @@ import { formatColumns } from './columns.ts'
 /** Allows for slow polls and a slow disk. */
 const MAX_REPORT_AGE_MS = 3 * REPORT_INTERVAL_MS
 
-export interface ElectionStatus extends ElectionReport {
+interface ElectionStatus extends ElectionReport {
   /** False if the command that wrote the report has stopped renewing it. */
   readonly active: boolean
 }

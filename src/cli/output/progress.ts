@@ -12,7 +12,7 @@ const UNTIMED_KINDS: readonly EventKind[] = ['preflight-passed', 'voter', 'left'
 /** Consecutive events of these kinds share one line and one timer. */
 const UPDATING_KINDS: readonly EventKind[] = ['waiting', 'receiving-snapshot']
 
-export interface ProgressPrinter {
+interface ProgressPrinter {
   readonly onEvent: JoinEventListener
   /** Stops the timer and restores the terminal. Must always be called. */
   readonly close: () => void

@@ -29,7 +29,7 @@ export interface Candidate {
 
 type SharedOptions = 'expect' | 'window' | 'ballots' | 'reliesOnToken' | 'onWait' | 'onReport' | 'signal'
 
-export interface Contest extends Pick<Election, SharedOptions>, Pick<Search, 'serverNames'> {
+interface Contest extends Pick<Election, SharedOptions>, Pick<Search, 'serverNames'> {
   /** Where the other hosts and their cluster may be. */
   readonly urls: readonly string[]
   /** Where this host serves its statement. Without it, no other host sees this one. */

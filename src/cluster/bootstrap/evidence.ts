@@ -72,7 +72,7 @@ async function inspectServerDir (dir: string): Promise<HostEvidence | undefined>
   return { kind: 'served-etcd', dir, endpoints: server?.etcd.endpoints ?? [] }
 }
 
-export interface FormerPeerWatch {
+interface FormerPeerWatch {
   /**
    * Returns the result of the latest period, or undefined during the first, which takes a few seconds.
    * @throws Error if the port could not be bound

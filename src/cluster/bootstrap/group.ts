@@ -35,7 +35,7 @@ export interface GroupRequest extends BootstrapRequest {
   readonly onWait: WaitListener
 }
 
-export type GroupStart =
+type GroupStart =
   /** The host has a member, or another trace of a cluster. It does what it would without the option. */
   | { readonly kind: 'abstain' }
   /** `token` also lists the servers that were found, because the URL may lead to hosts that have none yet. */

@@ -23,13 +23,13 @@ import type { BootstrapRequest, FirstMember } from './preflight.ts'
 /** On loopback, the host name is left for the joiners, which all run on this host too. */
 const LOOPBACK_MEMBER_NAME = 'lockkeeper'
 
-export interface InitOptions extends Pick<BootstrapRequest, 'otherEvidence' | 'signal'>, BootstrapRemedies {
+interface InitOptions extends Pick<BootstrapRequest, 'otherEvidence' | 'signal'>, BootstrapRemedies {
   readonly flags: InitFlags
   /** Called before the checks that take a few seconds. */
   readonly onPreflight: (member: FirstMember) => void
 }
 
-export type InitResult =
+type InitResult =
   | { readonly kind: 'created' }
   /** `warnings` name the given settings and tokens that the cluster does not have. */
   | { readonly kind: 'kept', readonly warnings: readonly string[] }
@@ -50,7 +50,7 @@ export async function initNode (options: InitOptions): Promise<InitResult> {
   return { kind: 'created' }
 }
 
-export type GroupNodeOptions = InitOptions & Pick<GroupRequest, 'expect' | 'readToken' | 'onWait'>
+type GroupNodeOptions = InitOptions & Pick<GroupRequest, 'expect' | 'readToken' | 'onWait'>
 
 /**
  * Waits until an empty node's cluster exists, and creates it if the node is elected. Does not start the member.

@@ -51,7 +51,7 @@ export type ReleaseEvidence =
 
 export type Evidence = HostEvidence | ReleaseEvidence
 
-export interface BootstrapFacts<Found extends Evidence> {
+interface BootstrapFacts<Found extends Evidence> {
   /** The directory for the first member. A pod has none to keep: if it has a member, it starts that instead. */
   readonly memberDir?: string
   readonly evidence: readonly Found[]

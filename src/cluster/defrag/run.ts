@@ -16,7 +16,7 @@ import { QUICK_CALL } from './ports.ts'
 import type { Database, DefragContext, DefragOptions } from './ports.ts'
 
 /** The sizes are absent if unknown. */
-export interface MemberReport {
+interface MemberReport {
   /** In hexadecimal. */
   readonly id: string
   readonly name: string

@@ -15,7 +15,7 @@ export interface EraseFacts {
  * - member: nothing shows that the member has left, and it needs its keys to start.
  * - last-copy: no other node was seen to have the CA keys. They could issue new certificates, so those stay too.
  */
-export type KeepReason = 'attached' | 'member' | 'last-copy'
+type KeepReason = 'attached' | 'member' | 'last-copy'
 
 export type EraseDecision = { readonly kind: 'erase' } | { readonly kind: 'keep', readonly reason: KeepReason }
 

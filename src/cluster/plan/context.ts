@@ -1,6 +1,6 @@
 /** The progress events and the shared context of `install`, `uninstall` and `restore`. */
 
-export type PlanPhase = 'preflight' | 'apply' | 'verify' | 'rollback'
+type PlanPhase = 'preflight' | 'apply' | 'verify' | 'rollback'
 
 /** A progress event, as printed by `--json`. */
 export type PlanEvent =

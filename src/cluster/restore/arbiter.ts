@@ -19,7 +19,7 @@ export interface Arbiter {
   notifies: (host: string) => boolean
 }
 
-export interface Consultation {
+interface Consultation {
   /** Unverified notices that have not been withdrawn. */
   readonly notices: readonly FenceNotice[]
   readonly assess: (survey: Pick<RestoreFacts, 'clusters' | 'ownUrls'>) => ArbiterFacts

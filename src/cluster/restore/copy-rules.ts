@@ -46,7 +46,7 @@ export const COPY_REASONS: Readonly<Record<CopyReason, string>> = {
   'unrelated': 'nothing shows that the data comes from this node\'s cluster'
 }
 
-export type CopyDecision =
+type CopyDecision =
   /** The source's cluster is superseded, and so is this node's. */
   | { readonly kind: 'replace' }
   /** Only this node's cluster is superseded. The source's is neither contacted nor fenced. */

@@ -50,7 +50,7 @@ export const PLAIN_HOST: Pick<RestoreHost, 'arbiter' | 'isOutside' | 'openImport
 export type StartedMember = Pick<Plan, 'summarize'>
 
 /** What a restore says about the platform, besides its remedies. */
-export interface RestoreWording {
+interface RestoreWording {
   /** Sentences for the plan, on what runs the restored member. */
   readonly destination: string
   /** A noun phrase for restarting the member without waiting for quorum. */

@@ -10,7 +10,7 @@ export const MAX_KEPT_TOKENS = 32
 const MAX_NAMED_TOKENS = 10
 
 /** Explains why a token would be of no use in the restored cluster. Returns undefined if it can be kept. */
-export function findKeepBlocker (record: TokenRecord | undefined, nowMs: number): string | undefined {
+function findKeepBlocker (record: TokenRecord | undefined, nowMs: number): string | undefined {
   if (record === undefined) return 'the data to restore does not have it'
   if (isExpired(record, nowMs)) return `it expired at ${record.expiresAt ?? ''}`
   if (record.uses !== undefined && record.usedBy.length >= record.uses) return 'it has no uses left'

@@ -40,7 +40,7 @@ export interface RotationFacts {
 }
 
 /** The CAs of a restore. */
-export interface RotationSubject {
+interface RotationSubject {
   readonly caChange: CaChange
   readonly pki: ClusterPki
   readonly targets: readonly FenceTarget[]

@@ -432,7 +432,7 @@ export function compareSurvivors (
   return { ownRevision: own?.revision ?? localRevision, others: running.filter(member => member !== own) }
 }
 
-export interface DeliveryFacts {
+interface DeliveryFacts {
   /** True if --force applies to this cluster. */
   readonly isForced: boolean
   /** When a binding arbiter chose the restore. Like the times below, it is in milliseconds since the epoch. */

@@ -98,7 +98,7 @@ interface TokenSelection {
   readonly viewerTokens: ViewerOutcome
 }
 
-export interface StageOptions extends PlanContext {
+interface StageOptions extends PlanContext {
   /** The open backup, unless the format is `local`. */
   readonly backupFd: number | undefined
 }

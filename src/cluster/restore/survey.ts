@@ -74,7 +74,7 @@ export interface RespondingMember {
   readonly isLeaderless: boolean
 }
 
-export interface SurveyOptions {
+interface SurveyOptions {
   /** The host that this machine's member advertises. Behind NAT, that member responds only on loopback. */
   readonly localHost?: string | undefined
   /** Unverified notices, in addition to those that the servers publish. */

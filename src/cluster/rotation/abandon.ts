@@ -16,7 +16,7 @@ import { refuseRotation, repeatStep } from './start.ts'
 const ABANDON = 'abandon the rotation'
 
 /** What a member has found out before it abandons. */
-export interface AbandonCheck {
+interface AbandonCheck {
   /** Undefined if the member takes part in none. */
   readonly rotation: Rotation | undefined
   /** Set if etcd did not show whether another member has finished. */

@@ -23,7 +23,7 @@ const POLL_INTERVAL_MS = 1_000
 /** The routes that only report. `GET /v1beta1/ca` is not among them. */
 const REPORTING_ROLE = 'viewer'
 
-export interface ServerRotation {
+interface ServerRotation {
   readonly served: Pick<BackendMember, 'casChanged' | 'rotationId' | 'isRotated'>
   readonly plugins: readonly FastifyPluginAsync[]
 }
@@ -52,7 +52,7 @@ export async function openRotation (
   return { served: { casChanged, ...loaded }, plugins: [plugin] }
 }
 
-export interface RotationRoutesOptions {
+interface RotationRoutesOptions {
   readonly rotation: Rotation
   readonly clusterId: string
 }

@@ -12,7 +12,7 @@ import { parseBundle } from '../../pki/pem.ts'
 import type { Rotation } from '../../pki/trust/rotation-record.ts'
 
 /** A CA and its replacement, as PEM bundles. */
-export interface CaReplacement {
+interface CaReplacement {
   readonly old: string
   readonly next: string
 }

@@ -52,7 +52,7 @@ export function refuseRotation (operation: string, { summary, ...parts }: Messag
   return new RefusedError(message, { code: 'RotationRefused' })
 }
 
-export interface CreationOptions {
+interface CreationOptions {
   /** Whether the operator has provided the new CAs. */
   readonly isChosen: boolean
   /** The URLs at which the other nodes find this one's server. */

@@ -11,7 +11,7 @@ import { RECORDED_AT_FIELD } from '../flag-sources.ts'
 import { observeAccess } from '../probe/access.ts'
 import type { LocalMembers } from './processes.ts'
 
-export interface FlagRecord {
+interface FlagRecord {
   readonly member: ObservedMember
   /** Includes {@link RECORDED_AT_FIELD}. */
   readonly flags: AccessFlags

@@ -21,7 +21,7 @@ const SETUID = 0o4000
 /** Opens a path without opening its file. Node has no constant for it. */
 const O_PATH = 0o10000000
 
-export interface LocalEtcd {
+interface LocalEtcd {
   readonly pid: string
   readonly flags: ReadonlyMap<string, string>
   readonly environment: ReadonlyMap<string, string>

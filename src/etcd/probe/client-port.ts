@@ -22,7 +22,7 @@ export interface ClientPortResponse extends Pick<Probe, 'connectedPeers' | 'disc
   readonly leadsElsewhere?: boolean
 }
 
-export interface ClientPortQuery {
+interface ClientPortQuery {
   /** Whether the port responded to its previous query. */
   readonly wasResponsive: boolean
   /** Resolves within the timeout. */

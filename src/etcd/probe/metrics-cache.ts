@@ -11,7 +11,7 @@ const RECHECK_INTERVAL_MS = 1_000
 /** The metrics response takes several round trips to transfer. */
 const FETCH_TIMEOUT_MS = 5_000
 
-export interface MetricsCache {
+interface MetricsCache {
   /** Returns the metrics at a client URL, or undefined if it does not respond. */
   read: (clientUrl: string, timeoutMs: number) => Promise<EtcdMetrics | undefined>
   /** Has the metrics at a client URL fetched again soon, by a read that waits for them. */

@@ -40,7 +40,7 @@ const parseRecord = jsonParser({
 })
 
 /** One of a member's CAs. The cluster CA issues the certificates of the join API. */
-export interface MemberCa extends InstalledCa {
+interface MemberCa extends InstalledCa {
   readonly name: 'etcd CA' | 'cluster CA'
 }
 

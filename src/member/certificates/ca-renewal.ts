@@ -28,7 +28,7 @@ export interface InstalledCa {
   readonly usages: readonly Usage[]
 }
 
-export type CaRenewal =
+type CaRenewal =
   | { readonly kind: 'keep' }
   | { readonly kind: 'reissue', readonly key: string }
   | { readonly kind: 'install', readonly cert: string }

@@ -55,7 +55,7 @@ type Trigger = 'startup' | 'first-sync' | 'periodic'
 type AddressAssessor =
   (platform: Platform, member: AdmittedMember) => CertAddressDecision | Promise<CertAddressDecision>
 
-export interface RenewalFailure {
+interface RenewalFailure {
   readonly message: string
   /** Whether the current certificate is still valid. */
   readonly isUsable: boolean

@@ -23,7 +23,7 @@ export interface EtcdBinary {
 
 export type FindEtcdResult = Result<{ etcd: EtcdBinary }>
 
-export interface FindEtcdOptions {
+interface FindEtcdOptions {
   /** Defaults to `process.env`. */
   readonly env?: NodeJS.ProcessEnv
   /** Defaults to {@link readBinaryVersion}. */

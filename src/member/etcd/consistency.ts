@@ -15,7 +15,7 @@ const HASH_TIMEOUT = { baseMs: 10_000, msPerByte: 20 / 1e6, maxMs: 300_000 }
 const MAX_ROUNDS = 4
 
 /** A voter, with the Status that it returned before the comparison, if any. */
-export interface ComparedMember extends Member {
+interface ComparedMember extends Member {
   readonly status?: MemberStatus | undefined
 }
 
@@ -26,7 +26,7 @@ export type Comparison =
   | { readonly kind: 'diverged', readonly groups: ReadonlyArray<readonly Member[]> }
 
 /** Returns a member's hash at a revision, or at its latest. Never rejects. */
-export type HashReader = (member: Member, revision: bigint | undefined) => Promise<HashResponse>
+type HashReader = (member: Member, revision: bigint | undefined) => Promise<HashResponse>
 
 type Hash = Extract<HashResponse, { kind: 'hash' }>
 type Round = ReadonlyMap<Member, HashResponse>

@@ -31,7 +31,7 @@ const HOST_FAILURE = /out of memory|cannot allocate memory|permission denied|no 
 /** etcdutl has run, and has reported an error in its input, or crashed on it. */
 export class EtcdutlRejection extends LockkeeperError {}
 
-export interface SnapshotRestore {
+interface SnapshotRestore {
   readonly snapshotFile: string
   /** False for a database that was copied from a data directory, which has no checksum. */
   readonly hasChecksum: boolean

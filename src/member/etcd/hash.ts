@@ -2,7 +2,7 @@
 import { trustedPayload } from '../../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
 
-export interface HashRequest {
+interface HashRequest {
   readonly peerUrl: string
   /** In hexadecimal. */
   readonly clusterId: string

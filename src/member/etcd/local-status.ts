@@ -30,7 +30,7 @@ export interface LocalStatus {
 }
 
 /** `otherVoters` is set only if the member is running as a voter, but has no leader. */
-export type VoterCheck = Result & { readonly otherVoters?: PeerUrlLists }
+type VoterCheck = Result & { readonly otherVoters?: PeerUrlLists }
 
 /**
  * Checks once that the local member is running as a voter and has a leader.

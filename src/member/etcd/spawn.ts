@@ -31,7 +31,7 @@ export interface EtcdExit {
   readonly lastLines: readonly string[]
 }
 
-export interface SpawnEtcdOptions {
+interface SpawnEtcdOptions {
   readonly binary: string
   /** Must include `--data-dir=<absolute path>`, which {@link stopOrphan} uses to identify the process. */
   readonly args: readonly string[]

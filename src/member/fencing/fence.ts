@@ -45,7 +45,7 @@ export interface PeerEvidence {
 export const NO_EVIDENCE: PeerEvidence =
   { notices: [], quorumIds: [], claimedIds: [], servedAtMs: NEVER, isPeerServing: false }
 
-export interface PeerPollOptions {
+interface PeerPollOptions {
   /** More server URLs to query. */
   readonly extraServers?: readonly string[]
   /** Authentic notices that the caller already has. */

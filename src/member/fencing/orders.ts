@@ -10,7 +10,7 @@ import { signRecord } from './records.ts'
 import type { ClusterAddresses, FenceRecord } from './records.ts'
 
 /** A cluster to fence, and the PEM key of its etcd CA. */
-export interface KeyedCluster extends ClusterAddresses {
+interface KeyedCluster extends ClusterAddresses {
   readonly clusterId: string
   readonly ca: { readonly key: string }
 }

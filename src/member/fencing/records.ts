@@ -60,7 +60,7 @@ export const FENCE_RECORD = {
 export type FenceRecord = FromSchema<typeof FENCE_RECORD>
 
 /** Another cluster that was serving at the same time as this one: a split brain, until an operator resolves it. */
-export interface Conflict extends Omit<FenceRecord, 'signature'> {
+interface Conflict extends Omit<FenceRecord, 'signature'> {
   readonly clusterId: string
 }
 

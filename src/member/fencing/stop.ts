@@ -36,7 +36,7 @@ export interface StopRequest extends ClusterAddresses {
 }
 
 /** Includes the addresses that the members have revealed. */
-export interface StopResult extends ClusterAddresses {
+interface StopResult extends ClusterAddresses {
   readonly clusterId: string
   readonly verdict: StopVerdict
   /** Whether any member has given a verified response. */

@@ -12,7 +12,7 @@ import { clientContext, expectHost, isTrustedServer } from '../../pki/tls.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
 
 /** `unknown` covers silence, an unverified server, and a certificate that is refused for another reason. */
-export type SourceCheck = 'accepted' | 'rejected' | 'unknown'
+type SourceCheck = 'accepted' | 'rejected' | 'unknown'
 
 /**
  * Reports whether a verified peer accepts a certificate from an address of this host. Never rejects.

@@ -38,11 +38,11 @@ export interface ServerPollOptions {
 }
 
 /** If `blocker` is set, it is reported instead of the server's reason. */
-export type PollResult<Value> =
+type PollResult<Value> =
   | { readonly done: true, readonly value: Value }
   | { readonly done: false, readonly blocker?: Pick<WaitingEvent, 'reason' | 'detail'> }
 
-export interface PollRequest<Body, Value> {
+interface PollRequest<Body, Value> {
   /** Whether the server holds the request for up to `waitSeconds`. */
   readonly isLongPoll: boolean
   readonly send: (waitSeconds: number) => Promise<ApiResponse<Body>>

@@ -105,7 +105,7 @@ export async function readCurrentToken (
   throw new MemberUsageError('TokenMissing', 'the join token is from before the CAs were rotated')
 }
 
-export interface TokenAssessment {
+interface TokenAssessment {
   readonly decision: TokenDecision
   readonly cluster: ClusterMatch
   /** Says which clusters the member and the token belong to, for a decision other than `use-token`. */

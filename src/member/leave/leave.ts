@@ -44,7 +44,7 @@ interface Left {
   readonly clientUrls: readonly string[]
 }
 
-export type LeaveResult =
+type LeaveResult =
   | Left
   /** No member was ever started from the directory. */
   | { readonly kind: 'not-found' }

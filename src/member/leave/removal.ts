@@ -16,7 +16,7 @@ import type { MemberIds } from '../storage/wal.ts'
  * - unauthenticated: a peer reports it, in a cluster whose members do not authenticate each other.
  * - none: the member is still in the cluster, or there is no way to tell.
  */
-export type RemovalEvidence = 'verified' | 'unauthenticated' | 'none'
+type RemovalEvidence = 'verified' | 'unauthenticated' | 'none'
 
 /**
  * Looks for evidence that the member that owns a directory's data was removed. Changes nothing.

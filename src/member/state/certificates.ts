@@ -26,7 +26,7 @@ export async function readTrust (memberDir: MemberDir): Promise<Trust> {
 }
 
 /** What a command knows of the CAs of this host's server or member. */
-export interface NodeCas extends ServerCaPaths {
+interface NodeCas extends ServerCaPaths {
   readonly memberDir?: MemberDir | undefined
   readonly standalone?: boolean
 }

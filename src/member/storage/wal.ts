@@ -126,7 +126,7 @@ export function parseSnapshotRole (file: Buffer, memberId: string): Role | undef
 }
 
 /** The end of a member's Raft log. Of two logs, the one with the higher term is newer, or else the longer one. */
-export interface LogEnd {
+interface LogEnd {
   /** The term and the index of the last entry. */
   readonly term: bigint
   readonly index: bigint

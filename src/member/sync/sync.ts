@@ -43,7 +43,7 @@ import {
 
 const UPDATE_TIMEOUT_MS = 5_000
 
-export interface SyncResult {
+interface SyncResult {
   readonly node: string
   /** Set if the cache could not be updated from the local etcd. */
   readonly etcdError: string | undefined

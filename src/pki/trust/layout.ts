@@ -29,7 +29,7 @@ export interface MemberRoot {
   readonly path: string
 }
 
-export interface MemberCaPaths extends Readonly<Record<'etcd' | 'cluster', KeyPairPaths>> {
+interface MemberCaPaths extends Readonly<Record<'etcd' | 'cluster', KeyPairPaths>> {
   readonly pkiDir: string
   /** Exists only if the token granted the CA keys, as does the etcd CA's key. */
   readonly clusterDir: string

@@ -12,7 +12,7 @@ import { toTransitionalBundle, updateRetired } from './trust.ts'
 import type { ClusterCa, StoredCa, Trust } from './trust.ts'
 
 /** What a member's state file adds to its CA files. */
-export interface TrustFields {
+interface TrustFields {
   readonly memberId?: string | undefined
   /** A member without the CA keys has the cluster CA only here. */
   readonly server?: { readonly ca: string } | undefined

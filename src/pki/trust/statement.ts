@@ -4,7 +4,7 @@ import type { KeyObject } from 'node:crypto'
 import { isSamePublicKey } from '../key-types.ts'
 
 /** One kind of statement about values of type `T`. */
-export interface StatementKind<T> {
+interface StatementKind<T> {
   /** Returns what is signed, so that another statement can include it. */
   readonly listFields: (value: T) => readonly unknown[]
   /** Returns the base64-encoded signature by a PEM key. */

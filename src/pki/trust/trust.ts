@@ -61,7 +61,7 @@ export interface Trust {
 export const NO_TRUST: Trust = { ca: undefined, clusterCa: undefined }
 
 /** A member's port, or a client of etcd from `cert issue`. */
-export type Holder = EtcdPort | 'application'
+type Holder = EtcdPort | 'application'
 
 /** Returns the PEM bundle from which a holder's certificates get their chain and their name constraints. */
 export function selectIssuingBundle ({ ca, phase }: Trust, holder: Holder): string | undefined {

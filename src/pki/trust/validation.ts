@@ -13,7 +13,7 @@ import type { Trust } from './trust.ts'
 const LOOPBACK = '127.0.0.1'
 
 /** The names and addresses that each CA has to certify, besides the loopback address. */
-export interface NeededNames {
+interface NeededNames {
   readonly etcd: readonly string[]
   readonly api: readonly string[]
 }

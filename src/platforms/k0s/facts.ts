@@ -37,13 +37,13 @@ export interface PendingStart extends Invocation {
 }
 
 /** How k0s is about to start. */
-export interface Launch {
+interface Launch {
   /** Undefined if k0s runs no etcd. */
   readonly paths: DataPaths | undefined
   readonly token: JoinTokenState
 }
 
-export interface InspectedStart {
+interface InspectedStart {
   readonly facts: K0sStartFacts
   /** Undefined if k0s runs no etcd, or if its configuration cannot be interpreted. */
   readonly paths: DataPaths | undefined

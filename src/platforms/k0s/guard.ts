@@ -15,7 +15,7 @@ import { markAsJoined, markAsNotJoined } from './markers.ts'
 import { decideK0sStart, recordStart } from './rules.ts'
 import type { K0sStartDecision, K0sStartFacts, StartRefusal } from './rules.ts'
 
-export interface GuardContext {
+interface GuardContext {
   readonly recordDir: string
   readonly log: (message: string) => void
 }

@@ -132,7 +132,7 @@ function isResetProven ({ hasUnit, hasAccount, record }: K0sInstallFacts): boole
 }
 
 /** The flags of a start that the guard has refused. */
-export interface RefusedFlags {
+interface RefusedFlags {
   readonly storageFlags: readonly string[]
   /** Whether the data directory that they name is empty or missing. */
   readonly isDataDirEmpty: boolean

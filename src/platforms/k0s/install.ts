@@ -35,7 +35,7 @@ import type { K0sInstallDecision, Membership } from './install-rules.ts'
 const CONTROLLER_POLLING = { intervalMs: 1_000, timeoutMs: 45_000 }
 const VIABLE: Membership = { kind: 'viable' }
 
-export interface K0sInstallRequest {
+interface K0sInstallRequest {
   /** The directory given with --k0s, if any. */
   readonly k0sDir: string | undefined
   /** The value of --bin-dir. */

@@ -52,7 +52,7 @@ export async function checkExposure (pod: Pod, memberDir: MemberDir): Promise<vo
   throw new PodError('PasswordMissing', `refusing to serve plain HTTP without authentication: ${MISSING_PASSWORD}`)
 }
 
-export interface PasswordFacts {
+interface PasswordFacts {
   /** According to the member's data, or undefined if that is unreadable. */
   readonly isAuthEnabled: boolean | undefined
   /** Which password this pod has applied since its member started. */

@@ -204,7 +204,7 @@ export interface ReleaseState {
   readonly offeredId: string | undefined
 }
 
-export interface PodStartFacts {
+interface PodStartFacts {
   readonly pod: Pod
   readonly volume: Volume
   /** Undefined if the Kubernetes API is unavailable. */

@@ -14,7 +14,7 @@ import { chooseCluster, readNoticeFacts, updateFence } from './notices.ts'
 import type { ReleaseObjects } from './objects.ts'
 import { listRivalIds } from './rules.ts'
 
-export interface PodUnfence extends Pick<UnfenceRequest, 'isForced' | 'otherCaKey' | 'confirm'> {
+interface PodUnfence extends Pick<UnfenceRequest, 'isForced' | 'otherCaKey' | 'confirm'> {
   readonly memberDir: MemberDir
   readonly member: AdmittedMember
   /** The PEM key of the member's etcd CA. */

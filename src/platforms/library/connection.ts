@@ -4,7 +4,7 @@ import type { ActiveMember } from '../../member/state/member-file.ts'
 
 type Tls<Value> = Readonly<Record<'ca' | 'cert' | 'key', Value | undefined>>
 
-export interface LocalConnection extends Tls<Buffer> {
+interface LocalConnection extends Tls<Buffer> {
   readonly endpoints: string[]
 }
 

@@ -10,7 +10,7 @@ import { watchPromotion } from './promotion.ts'
 import { createLibraryRunner, requireStopped } from './runner.ts'
 import { keepSyncing } from './sync.ts'
 
-export interface LibraryMember {
+interface LibraryMember {
   readonly memberId: string
   readonly clusterId: string
   readonly clientUrl: string

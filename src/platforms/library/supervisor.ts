@@ -19,7 +19,7 @@ import { libraryPlatform } from './platform.ts'
 /** The default of `lockkeeper leave`. */
 const LEAVE_TIMEOUT_MS = 60_000
 
-export interface SupervisedMember {
+interface SupervisedMember {
   /** Returns the state with which etcd last became ready. */
   readonly readState: () => ActiveMember
   /** Settles once etcd has exited and the directory is unlocked. It resolves only if the program has asked for that. */

@@ -12,7 +12,7 @@ import type { MemberDir } from '../../member/state/directory.ts'
 export const START_SERVE = 'run `lockkeeper serve`, with the same options as before'
 
 /** The command that runs the member. `run` also serves the join API, whereas `join` needs a separate `serve`. */
-export type ProcessCommand = 'run' | 'join'
+type ProcessCommand = 'run' | 'join'
 
 /**
  * Returns the platform of a member that a command runs in the foreground.

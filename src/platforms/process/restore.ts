@@ -28,7 +28,7 @@ import { checkListenAddress } from '../../server/address.ts'
 import { RUN_LOCK, Suspension } from './suspension.ts'
 import { findTools } from './tools.ts'
 
-export interface ProcessHostOptions {
+interface ProcessHostOptions {
   readonly platform: Platform
   /** The options of `lockkeeper run`. */
   readonly flags: NodeFlags

@@ -5,7 +5,7 @@ import type { NodeOptions } from '../../cluster/node/node.ts'
 import { JoinError } from '../../member/errors.ts'
 import { runSuspendable } from './suspendable.ts'
 
-export interface NodeProcessOptions extends NodeOptions {
+interface NodeProcessOptions extends NodeOptions {
   /** Runs before each start of the node, with its files locked. It may return the token with which to join. */
   readonly prepare?: ((signal: AbortSignal) => Promise<JoinToken | undefined>) | undefined
 }

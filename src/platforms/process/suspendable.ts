@@ -5,7 +5,7 @@ import { UrgentStop } from '../../member/errors.ts'
 import { openNodeLocks, RUN_LOCK, SUSPEND_LOCK, SUSPEND_POLL_MS, tryUseNode } from './suspension.ts'
 import type { NodeLocks } from './suspension.ts'
 
-export interface Suspendable {
+interface Suspendable {
   readonly signal: AbortSignal
   /** Runs the member until it ends, or the given signal aborts. It is called again after each suspension. */
   readonly run: (signal: AbortSignal) => Promise<void>

@@ -50,7 +50,7 @@ export function isPartialInstall ({ hasSyncUnit, hasMemberUnit, isMemberEnabled,
   return hasSyncUnit && !mayHaveMember
 }
 
-export interface RestoreTakeoverFacts {
+interface RestoreTakeoverFacts {
   /** True if an interrupted restore has put its files in place. */
   readonly hasUnfinishedRestore: boolean
   readonly isMemberEnabled: boolean

@@ -115,7 +115,7 @@ export async function checkMemberServer ({ flags, dataDir: requestedDir }: Serve
 }
 
 /** What the install of the member means for its server. */
-export interface MemberOutcome {
+interface MemberOutcome {
   /** Whether the member has just changed its address. A move back to the installed one changes no file. */
   readonly hasMoved?: boolean
   /** Is called once the member has been verified. */

@@ -10,7 +10,7 @@ import type { Member, MemberId } from '../../lib/etcd.ts'
 import { toCallerId } from './authenticate.ts'
 
 /** src/fastify.ts describes it, as `JoinApiEvent`. */
-export interface EmbeddedEvent {
+interface EmbeddedEvent {
   readonly type: MembershipChange['kind']
   readonly member: { readonly id: string, readonly name: string | undefined, readonly peerUrl: string }
   readonly caller: { readonly id: string } | undefined

@@ -11,7 +11,7 @@ import type { Lifecycle } from '../context.ts'
 import { registerClusterInfo } from '../shared-url-monitor.ts'
 import type { ApplicationRegistry, EmbeddedOptions } from './options.ts'
 
-export interface MetricsExport {
+interface MetricsExport {
   readonly recorder: MetricsRecorder
   /** Adds the gauges that describe the cluster. */
   readonly watch: (services: Services) => void

@@ -31,7 +31,7 @@ const parseEtcdMembers = jsonParser({
   required: ['items']
 })
 
-export interface AnnouncerDeps {
+interface AnnouncerDeps {
   /** Returns the peer addresses of the present and former controllers. Never rejects. */
   readonly listAddresses: () => Promise<readonly string[]>
   readonly probe?: typeof probePeerPort

@@ -14,7 +14,7 @@ import { isSamePublicKey } from '../../pki/key-types.ts'
 import { parseBundle } from '../../pki/pem.ts'
 import type { K0sAttachment } from '../server-file.ts'
 
-export const CA_CONFIG_MAP = 'extension-apiserver-authentication'
+const CA_CONFIG_MAP = 'extension-apiserver-authentication'
 
 export type CaState = 'confirmed' | 'mismatch' | 'unknown'
 

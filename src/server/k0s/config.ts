@@ -14,7 +14,7 @@ export const DEFAULT_CONFIG_FILE = '/etc/k0s/k0s.yaml'
 export const DEFAULT_API_PORT = 9443
 
 /** The etcd member that k0s runs. */
-export interface K0sEtcd {
+interface K0sEtcd {
   readonly dataDir: string
   /** Set if the configuration moves the WAL out of the data directory. See {@link findWalDir}. */
   readonly walDir: string | undefined
@@ -44,7 +44,7 @@ export interface K0sConfig {
   readonly statusSocket: string | undefined
 }
 
-export interface K0sListenAddress {
+interface K0sListenAddress {
   /** Undefined for all interfaces. */
   readonly host?: string | undefined
   readonly port: number

@@ -19,7 +19,7 @@ const PROBE_TIMEOUT_MS = 5_000
 /** Far more than any real cluster has. */
 export const MAX_CONTROLLERS = 32
 
-export interface PeerPortListener {
+interface PeerPortListener {
   /** The IP addresses that have connected so far. */
   readonly callers: () => string[]
   /** Takes the port, unless it is in use. Idempotent, and never rejects. */

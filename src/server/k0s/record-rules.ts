@@ -47,7 +47,7 @@ export interface StartRecord {
 }
 
 /** What the server sees while the local voter is serving. */
-export interface ObservedCluster {
+interface ObservedCluster {
   /** The join API URLs of the other controllers. */
   readonly otherControllers: readonly string[]
   /** Undefined if the certificate is unreadable. */
@@ -132,7 +132,7 @@ function updateRecord (record: StartRecord | undefined, role: StartRecord['role'
   }
 }
 
-export interface UninstallFacts {
+interface UninstallFacts {
   readonly hasWal: boolean
   /** Whether k0s responds at its status socket, which shows that its etcd has data. */
   readonly isResponding: boolean

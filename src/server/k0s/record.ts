@@ -15,7 +15,7 @@ import type { StartRecord } from './record-rules.ts'
  */
 export const GUARD_DIR = '/etc/lockkeeper/k0s'
 
-export interface RecordFiles {
+interface RecordFiles {
   /** The {@link StartRecord}. */
   readonly start: string
   /** The UID of the cluster's kube-system namespace. */

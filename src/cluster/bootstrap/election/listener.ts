@@ -23,7 +23,7 @@ const NOT_READY = JSON.stringify({
   title: 'Service Unavailable', status: 503, detail: 'this host is waiting for its cluster to be created'
 })
 
-export interface ListenerSpec {
+interface ListenerSpec {
   readonly listen: ListenAddress
   /** The cluster CA. */
   readonly ca: CertifiedKey

@@ -74,7 +74,7 @@ export interface ElectionFacts extends Terms {
 }
 
 /** Why a host may only join. It waits for a server. */
-export type JoinOnlyReason = 'cluster-seen' | 'deadline-passed' | 'clock-behind'
+type JoinOnlyReason = 'cluster-seen' | 'deadline-passed' | 'clock-behind'
 
 export type WaitReason =
   | JoinOnlyReason

@@ -11,7 +11,7 @@ const DEFAULT_QUOTA_BYTES = Number(fallbackValue(QUOTA_FLAG))
 const MAX_BYTES_FOR_UNKNOWN_QUOTA = DEFAULT_QUOTA_BYTES / 2
 
 /** The quotas are values of etcd's flag. */
-export interface QuotaFacts {
+interface QuotaFacts {
   /** The member's own flag, if the operator has passed one. */
   readonly ownQuota: string | undefined
   /** What the member would take from its cluster. Undefined if the other members do not expose their quota. */
@@ -19,7 +19,7 @@ export interface QuotaFacts {
   readonly dbSizeBytes: number
 }
 
-export type QuotaDecision =
+type QuotaDecision =
   | { readonly kind: 'fits' }
   | { readonly kind: 'refuse', readonly code: ErrorCode, readonly message: string }
 

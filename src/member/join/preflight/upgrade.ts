@@ -33,7 +33,7 @@ const FORGET_V2 = 'Then restart every member with `-- --snapshot-count=1`, remov
 
 const parseVersions = jsonParser({ type: 'object', properties: { etcdserver: STRING }, required: ['etcdserver'] })
 
-export interface MemberVersion {
+interface MemberVersion {
   readonly host: string
   /** Undefined if the member was asked, and did not report it. */
   readonly version: EtcdVersion | undefined
@@ -53,7 +53,7 @@ export interface UpgradeFacts {
   readonly hasV2Data: boolean | undefined
 }
 
-export interface UpgradeBlocker {
+interface UpgradeBlocker {
   /** The reason, and its remedy on the old version. */
   readonly message: string
   /** True if the new etcd is known to exit. */

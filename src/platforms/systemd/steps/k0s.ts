@@ -24,7 +24,7 @@ const VERIFY_DESCRIPTION = 'confirm that k0s is ready'
 /** Outlasts the timeout in deploy/systemd/k0s-guard.conf. */
 const GUARD_POLLING = { intervalMs: 100, timeoutMs: 15_000 }
 
-export interface K0sPlan {
+interface K0sPlan {
   readonly steps: readonly Step[]
   /** Waits until `k0s token create` would work. */
   readonly verify: Step

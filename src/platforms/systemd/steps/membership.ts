@@ -33,7 +33,7 @@ const STATE_ENTRIES = [
 /** Allows for other joiners that hold the join lock, and for etcd's five-second pause after a membership change. */
 const LEAVE_TIMEOUT_MS = 30_000
 
-export interface MemberSnapshot {
+interface MemberSnapshot {
   readonly memberId: string | undefined
   readonly entries: readonly string[]
   readonly files: ReadonlyMap<string, { readonly content: Buffer, readonly mode: number }>

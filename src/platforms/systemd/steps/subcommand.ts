@@ -31,7 +31,7 @@ interface SubcommandInput {
   readonly memberDir: MemberDir
 }
 
-export interface Subcommand {
+interface Subcommand {
   /** The command that runs Lockkeeper. */
   readonly program: readonly string[]
   readonly args: readonly string[]

@@ -39,14 +39,14 @@ export function assessPeers (ports: ReadonlyArray<DialResult['port']>): PeerReac
   return count('closed') > 0 && !mayHaveQuorumElsewhere ? 'stopped' : 'unknown'
 }
 
-export interface VerificationSpec {
+interface VerificationSpec {
   readonly memberDir: MemberDir
   readonly extraFlags: ExtraFlags
   /** Set if the member has run before, with this data and at this address. */
   readonly established: PeerAddress | undefined
 }
 
-export interface MemberVerification {
+interface MemberVerification {
   readonly step: Step
   /** Ends once a new member is a voter. `step`, or another wait on `watch`, must then confirm that it stays up. */
   readonly preliminaryStep: Step

@@ -9,7 +9,7 @@ import type { ServiceWatch } from '../wait.ts'
 
 const SLOW_WARNING = 'the join API is running, but admits no members while etcd is this slow. Run `lockkeeper doctor`'
 
-export interface ServerChecks {
+interface ServerChecks {
   readonly checkReady: () => Promise<Readiness>
   /** Reports whether the server's etcd completes a linearizable read, given more time than the server allows it. */
   readonly confirmQuorum: () => Promise<boolean>
