@@ -17,15 +17,18 @@ function readEtcdSchema (): protobuf.INamespace {
   return new protobuf.Root().loadSync(join(ROOT, 'node_modules/etcd3/proto/rpc.proto'), { keepCase: true }).toJSON()
 }
 
+/** Runs a module whose exports are all JSON values, and replaces it with those. */
+export async function evaluateModule ({ path }: { readonly path: string }): Promise<{ contents: string }> {
+  const values = Object.entries(await import(path) as Record<string, unknown>)
+  return { contents: values.map(([name, value]) => `export const ${name} = ${JSON.stringify(value)}`).join('\n') }
+}
+
 /** Inlines the files that the sources read from disk at run time. */
 const inlineAssets: Plugin = {
   name: 'inline-assets',
   setup (builder) {
     // These modules only read files, so they can be evaluated at build time.
-    builder.onLoad({ filter: /\/src\/(.+\/assets|lib\/version)\.ts$/ }, async ({ path }) => {
-      const values = Object.entries(await import(path) as Record<string, unknown>)
-      return { contents: values.map(([name, value]) => `export const ${name} = ${JSON.stringify(value)}`).join('\n') }
-    })
+    builder.onLoad({ filter: /\/src\/(.+\/assets|lib\/version)\.ts$/ }, evaluateModule)
     builder.onLoad({ filter: /\/etcd3\/lib\/connection-pool\.js$/ }, ({ path }) => {
       const text = readFileSync(path, 'utf8')
       const loadCall = 'loadSync)(`${__dirname}/../proto/rpc.proto`'

@@ -4,7 +4,7 @@ import type { Metafile, Plugin } from 'esbuild'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import ts from 'typescript'
-import { DIST, EMBEDDED, options, ROOT, writeIfChanged } from './bundle.ts'
+import { DIST, EMBEDDED, evaluateModule, options, ROOT, writeIfChanged } from './bundle.ts'
 
 const ENTRY_POINTS = ['fastify', 'client']
 const OUT_DIR = join(DIST, 'lib')
@@ -22,6 +22,14 @@ const keepReflect: Plugin = {
   }
 }
 
+/** Builds the joiner's schemas now. At run time, TypeBox's 300 modules would take a third of the client's import. */
+const inlineSchemas: Plugin = {
+  name: 'inline-schemas',
+  setup (builder) {
+    builder.onLoad({ filter: /\/src\/member\/api\/(fence|response)-schemas\.ts$/ }, evaluateModule)
+  }
+}
+
 /** Writes the ES modules, their entry points for CommonJS, and their declarations to `dist/lib/`. */
 export async function bundleLibrary (): Promise<void> {
   const { outputFiles, metafile } = await build({
@@ -32,7 +40,7 @@ export async function bundleLibrary (): Promise<void> {
     splitting: true,
     format: 'esm',
     packages: 'external',
-    plugins: [...options.plugins, keepReflect],
+    plugins: [...options.plugins, keepReflect, inlineSchemas],
     // Node prints the source line of an uncaught error, and in a minified file that buries the message.
     minifyWhitespace: false
   })

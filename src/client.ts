@@ -8,6 +8,7 @@ import { ServerRefusal } from './member/join/poll.ts'
 import { listTlsFiles, readConnection } from './platforms/library/connection.ts'
 import { prepareMember } from './platforms/library/member.ts'
 import { parseOptions } from './platforms/library/options.ts'
+import { superviseMember } from './platforms/library/supervisor.ts'
 
 /**
  * The options of {@link requestMembership} and {@link runMember}. Most are those of `lockkeeper join`.
@@ -193,7 +194,6 @@ export class MembershipError extends Error {
  */
 export async function runMember (options: RunMemberOptions): Promise<RunningMember> {
   const parsed = await withPublicErrors(undefined, async () => parseOptions(options, { runsEtcd: true }))
-  const { superviseMember } = await import('./platforms/library/supervisor.ts')
   const member = await withPublicErrors(parsed.signal, async () => superviseMember(parsed))
   const closed = withPublicErrors(undefined, async () => member.closed)
   let isWatched = false

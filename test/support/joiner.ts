@@ -6,7 +6,7 @@ import type { Test } from 'tap'
 import type { JoinToken } from '../../src/api/tokens/join-token.ts'
 import type { ApiResponse } from '../../src/member/api/client.ts'
 import { parseDryRun, parseProblem } from '../../src/member/api/responses.ts'
-import type { DryRunBody } from '../../src/member/api/responses.ts'
+import type { DryRunBody } from '../../src/member/api/response-schemas.ts'
 import { createCa, issueCertificate } from '../../src/pki/certificates.ts'
 
 export type RequestKind = 'dry-run' | 'join' | 'delete'

@@ -91,7 +91,7 @@ t.test('the core, and the command that runs it, import nothing optional', async 
   t.same([...loaded].filter(file => layerIndex(file) >= CORE_LAYERS.length && !file.startsWith('src/cli/')), [])
 })
 
-t.test('the client loads neither Fastify nor the etcd client, until a member has data', async t => {
+t.test('the client loads neither Fastify nor the etcd client, until it has a membership', async t => {
   const loaded = new Set(['src/client.ts'])
   const packages = new Set<string>()
   for (const file of loaded) {
@@ -100,7 +100,7 @@ t.test('the client loads neither Fastify nor the etcd client, until a member has
       else packages.add(specifier)
     }
   }
-  t.ok(loaded.has('src/member/join/poll.ts'), 'it shares the joiner\'s code')
+  t.ok(loaded.has('src/member/join/run.ts'), 'it shares the joiner\'s code')
   t.same([...packages].filter(name => /fastify|grpc|etcd3/.test(name)), [])
 })
 

@@ -13,7 +13,7 @@ import { LockkeeperError } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
 import { parseTimestamp } from '../../lib/timestamp.ts'
 import { parseCertificate, parseDryRun, parseJoin, parseProblem } from './responses.ts'
-import type { CertificateBody, DryRunBody, JoinBody, ProblemBody } from './responses.ts'
+import type { CertificateBody, DryRunBody, JoinBody, ProblemBody } from './response-schemas.ts'
 import { parseRotationGrant, ROTATION_PATH } from './rotation-schemas.ts'
 import type { RotationGrant, RotationRequest } from './rotation-schemas.ts'
 

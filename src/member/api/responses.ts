@@ -1,40 +1,7 @@
-/**
- * Parses the bodies of join API responses. A response may come from a proxy, from k0s's API or from another version of
- * the server. So every field is optional, and unknown fields, reasons and verdicts are allowed. A body with a mistyped
- * field counts as empty.
- */
-import * as Type from 'typebox'
-import type { Static } from 'typebox'
+/** Parses the bodies of join API responses. A body with a mistyped field counts as empty. */
 import { selectPlainUrls } from '../../admission/rules/peer-url.ts'
-import {
-  CertificateResponse, DryRunResponse, EtcdCompatibility, JoinResponse, ProblemDetails, QueuePosition
-} from '../../api/schemas/schemas.ts'
 import { jsonParser } from '../../lib/json.ts'
-
-const ProblemBody = Type.Partial(Type.Object({
-  ...Type.Pick(ProblemDetails, ['title', 'detail']).properties,
-  reason: Type.String(),
-  queue: Type.Partial(QueuePosition)
-}))
-export type ProblemBody = Static<typeof ProblemBody>
-
-const JoinBody = Type.Partial(Type.Object({
-  ...JoinResponse.properties,
-  ca: Type.Partial(Type.Pick(JoinResponse.properties.ca, ['cert', 'key'])),
-  role: Type.String()
-}))
-export type JoinBody = Static<typeof JoinBody>
-
-const DryRunBody = Type.Partial(Type.Object({
-  ...DryRunResponse.properties,
-  ...ProblemBody.properties,
-  verdict: Type.String(),
-  etcd: Type.Partial(EtcdCompatibility)
-}))
-export type DryRunBody = Static<typeof DryRunBody>
-
-const CertificateBody = Type.Partial(CertificateResponse)
-export type CertificateBody = Static<typeof CertificateBody>
+import { CertificateBody, DryRunBody, JoinBody, ProblemBody } from './response-schemas.ts'
 
 const parseProblemJson = jsonParser(ProblemBody)
 

@@ -17,6 +17,7 @@ import { prepareRotatedStart } from '../state/rotation-file.ts'
 import { hasWal } from '../storage/data-dir.ts'
 import { EtcdDataError, withRemediation } from '../storage/data-file.ts'
 import { requestSync } from '../sync/schedule.ts'
+import type * as clientPhases from './client-phases.ts'
 import type { JoinContext, JoinOptions, Membership } from './context.ts'
 import { configureMember } from './phases/configure.ts'
 import { inspectMemberDir } from './phases/inspect.ts'
@@ -24,17 +25,17 @@ import type { LocalState } from './phases/inspect.ts'
 import { awaitPreflight } from './phases/preflight.ts'
 import { requestMembership } from './phases/request-membership.ts'
 import { checkAcceptedByPeers } from './preflight/readiness.ts'
-import type * as restartPhases from './restart.ts'
 import { DEFAULT_TIMEOUT_MS, RetryBudget } from './retry.ts'
 import { discardIntent, rollBackIfNeverStarted } from './rollback.ts'
 import type { PreparedMember, Runner } from './runners/runner.ts'
 import { listMemberNames, listPreferredMembers } from './token.ts'
 
-type RestartPhases = typeof restartPhases
+type ClientPhases = typeof clientPhases
+export type ClientPhasesLoader = () => Promise<ClientPhases>
 
 /** What differs between the callers of {@link startMember}. */
 export interface Starter<T> {
-  readonly loadRestartPhases: () => Promise<RestartPhases>
+  readonly loadClientPhases: ClientPhasesLoader
   /** The last phase: runs etcd, or hands its configuration over. */
   readonly run: (context: JoinContext, prepared: PreparedMember, budget: RetryBudget) => Promise<T | 'retry'>
 }
@@ -69,7 +70,7 @@ export async function startMember<T> (context: JoinContext, starter: Starter<T>)
     await runner.reserveDirectory()
     await stopOrphan(memberDir.pidFile, memberDir.findEtcdDir())
     await removeMemberLeftovers(memberDir)
-    if (context.moveAside !== undefined) await (await starter.loadRestartPhases()).applyMoveAside(context)
+    if (context.moveAside !== undefined) await (await starter.loadClientPhases()).applyMoveAside(context)
     const budget = new RetryBudget(timeoutMs)
     for (;;) {
       const result = await runPhases(context, starter, budget)
@@ -99,7 +100,7 @@ async function runPhases<T> (context: JoinContext, starter: Starter<T>, budget: 
   const local = await inspectMemberDir(context)
   const membership = local.kind === 'request'
     ? await requestMembership(context, await awaitPreflight(context, local, budget.deadlineMs), budget.deadlineMs)
-    : await restartMember(context, local, await starter.loadRestartPhases())
+    : await restartMember(context, local, await starter.loadClientPhases())
   const tls = await ensureCertificates(context, membership.member)
   if (membership.initialCluster !== undefined) {
     // Until its start is recorded, a failure rolls the member back, so that it does not block the queue.
@@ -113,7 +114,7 @@ async function runPhases<T> (context: JoinContext, starter: Starter<T>, budget: 
 }
 
 async function restartMember (
-  context: JoinContext, local: Exclude<LocalState, { kind: 'request' }>, phases: RestartPhases
+  context: JoinContext, local: Exclude<LocalState, { kind: 'request' }>, phases: ClientPhases
 ): Promise<Membership> {
   const { runner, platform, peerUrl, onEvent } = context
   const isFixed = runner.hasFixedAddress === true

@@ -2,7 +2,7 @@
 import type { JoinToken } from '../../api/tokens/join-token.ts'
 import { postDryRun } from '../api/client.ts'
 import type { ApiResponse } from '../api/client.ts'
-import type { DryRunBody } from '../api/responses.ts'
+import type { DryRunBody } from '../api/response-schemas.ts'
 import { isUnrecognized } from '../identity/address-probe.ts'
 import { asMemberOwner, isAdmitted } from '../state/member-file.ts'
 import type { MemberFile } from '../state/member-file.ts'

@@ -30,7 +30,7 @@ export async function prepareMember (options: LibraryOptions): Promise<LibraryMe
     await requireStopped(context.memberDir)
     const run = async (_: JoinContext, prepared: PreparedMember): Promise<LibraryMember | 'retry'> =>
       await wasEvicted(context, prepared) ? 'retry' : handOver(context, prepared, options.timeoutMs)
-    return startMember(context, { loadRestartPhases: async () => import('../../member/join/restart.ts'), run })
+    return startMember(context, { loadClientPhases: async () => import('../../member/join/client-phases.ts'), run })
   })
 }
 

@@ -1,13 +1,14 @@
-/** Runs a member for `runMember`: `lockkeeper join`, which a rotation can restart, and a program can stop or remove. */
-import { backUpIfDue } from '../../cluster/backup/schedule.ts'
-import { eraseKeysAfterLeaving } from '../../cluster/erasure/erase-keys.ts'
+/**
+ * Runs a member for `runMember`: `lockkeeper join`, which a rotation can restart, and a program can stop or remove.
+ * Whatever needs the etcd client is loaded on demand, so that a new member asks for its turn sooner.
+ */
 import * as durable from '../../lib/durable.ts'
 import { hasErrorCode } from '../../lib/errors.ts'
 import { JoinError, UrgentStop } from '../../member/errors.ts'
-import { joinCluster } from '../../member/join/join.ts'
-import { removedError } from '../../member/join/phases/recover.ts'
+import type { JoinOptions } from '../../member/join/context.ts'
+import type { ClientPhasesLoader } from '../../member/join/pipeline.ts'
+import { runJoin } from '../../member/join/run.ts'
 import { forwardEtcdLine } from '../../member/join/runners/child-process.ts'
-import { leaveCluster, leaveError } from '../../member/leave/leave.ts'
 import type { Platform } from '../../member/platform.ts'
 import { MemberDir } from '../../member/state/directory.ts'
 import { readMoveAsideId } from '../../member/state/member-file.ts'
@@ -18,6 +19,12 @@ import { libraryPlatform } from './platform.ts'
 
 /** The default of `lockkeeper leave`. */
 const LEAVE_TIMEOUT_MS = 60_000
+
+const loadClientPhases: ClientPhasesLoader = async () => import('../../member/join/client-phases.ts')
+const backUpIfDue: JoinOptions['backUpIfDue'] = async (...args) => {
+  const schedule = await import('../../cluster/backup/schedule.ts')
+  return schedule.backUpIfDue(...args)
+}
 
 interface SupervisedMember {
   /** Returns the state with which etcd last became ready. */
@@ -53,6 +60,7 @@ export async function superviseMember (options: LibraryOptions): Promise<Supervi
   let leaving: Promise<void> | undefined
   const exited = ended.catch(() => undefined)
   async function leave (): Promise<void> {
+    const { eraseKeysAfterLeaving } = await import('../../cluster/erasure/erase-keys.ts')
     await removeOwnMember(platform, options)
     // A member that has left has no leadership to hand over.
     stopping.abort(new UrgentStop())
@@ -97,7 +105,7 @@ async function runUntilEnded (
   try {
     const outcome = await runSuspendable(dataDir, {
       signal,
-      run: async signal => joinCluster({ ...joinOptions, signal }),
+      run: async signal => runJoin({ ...joinOptions, signal }, loadClientPhases),
       onSuspended () { warn('a CA rotation has stopped etcd; it starts again at once') }
     })
     if (outcome === 'locked') {
@@ -113,11 +121,13 @@ async function runUntilEnded (
     if (isOwnDirectory) await durable.rmdir(dataDir).catch(() => undefined)
   }
   if (signal.aborted) return
+  const { removedError } = await import('../../member/join/phases/recover.ts')
   throw removedError(platform, { node: options.name, memberId: await readMoveAsideId(platform.memberDir) })
 }
 
 async function removeOwnMember (platform: Platform, { onEvent, warn }: LibraryOptions): Promise<void> {
   const onWait = (detail: string): void => { onEvent({ kind: 'waiting', reason: 'Leaving', detail }) }
+  const { leaveCluster, leaveError } = await import('../../member/leave/leave.ts')
   const result = await leaveCluster(platform, { timeoutMs: LEAVE_TIMEOUT_MS, onWait, onUnsynced: warn })
   if (result.kind === 'left') return
   if (result.kind !== 'not-found') throw leaveError(result)

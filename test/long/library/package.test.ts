@@ -119,11 +119,11 @@ t.test('the package', async t => {
     }
   })
 
-  await t.test('the client loads neither Fastify nor gRPC', async t => {
+  await t.test('the client loads neither Fastify, gRPC nor TypeBox\'s builders', async t => {
     const loaded = new Set([join(project, 'node_modules/lockkeeper/dist/lib/client.mjs')])
     for (const file of loaded) {
       const code = await readFile(file, 'utf8')
-      t.notMatch(code, /(from|import) "(@grpc|etcd3|@?fastify)/, file)
+      t.notMatch(code, /(from|import) "(@grpc|etcd3|@?fastify|typebox")/, file)
       for (const [, path = ''] of code.matchAll(/(?:from|import) "(\.[^"]+)"/g)) loaded.add(join(dirname(file), path))
     }
     t.ok(loaded.size > 1, 'the scan follows imports')

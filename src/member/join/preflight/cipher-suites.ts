@@ -2,7 +2,7 @@
 import { X509Certificate } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import type { EtcdFlags, PortTls } from '../../../etcd/flags.ts'
-import type { DryRunBody } from '../../api/responses.ts'
+import type { DryRunBody } from '../../api/response-schemas.ts'
 import { MemberUsageError } from '../../errors.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
 

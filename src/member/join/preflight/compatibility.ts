@@ -5,7 +5,7 @@ import { formatMinorVersion, formatVersion, parseVersion, supportsLearners } fro
 import type { EtcdVersion } from '../../../etcd/version.ts'
 import { CLOCK_SKEW_MS } from '../../../pki/validity.ts'
 import type { ApiResponse } from '../../api/client.ts'
-import type { DryRunBody } from '../../api/responses.ts'
+import type { DryRunBody } from '../../api/response-schemas.ts'
 import { JoinError } from '../../errors.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
 import type { JoinEvent } from '../../events.ts'
