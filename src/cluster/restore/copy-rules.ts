@@ -10,8 +10,7 @@ import type { Settings } from '../../config/settings.ts'
 import type { FenceNotice } from '../../member/api/fence-schemas.ts'
 import { issueTimeMs } from '../../member/fencing/rules.ts'
 import { isSameCa } from '../../pki/authority.ts'
-import type { RestoreRequest } from './request.ts'
-import type { RestoreSource } from './source.ts'
+import type { Trust } from '../../pki/trust/trust.ts'
 import type { SurveyedCluster } from './survey.ts'
 
 /** The settings that lead to a cluster's hosts, or admit only those. */
@@ -77,14 +76,20 @@ function isInSamePlace (source: ClusterTraits, own: ClusterTraits): boolean {
   return hasOnlyOwnMembers && isSameCa(source.caCert, own.caCert ?? '') && source.externalUrl === own.externalUrl
 }
 
+interface CaOptions {
+  readonly keepCa: boolean
+  readonly pkiDir: string | undefined
+  readonly isDrill: boolean
+}
+
 /**
  * Reports whether a copy would get the CAs of its original, although the operator has not chosen that. A drill is
  * exempt, because it is meant to test the backup's CAs too, and is then erased.
  * @param caCert the PEM etcd CA that the restored cluster would have
  */
 export function needsCaChoice (
-  { keepCa, pkiDir, isDrill }: Pick<RestoreRequest, 'keepCa' | 'pkiDir' | 'isDrill'>,
-  { copyReason, cas }: Pick<RestoreSource, 'copyReason' | 'cas'>,
+  { keepCa, pkiDir, isDrill }: CaOptions,
+  { copyReason, cas }: { readonly copyReason?: CopyReason | undefined, readonly cas: Trust },
   caCert: string
 ): boolean {
   const hasChosen = keepCa || pkiDir !== undefined

@@ -16,7 +16,7 @@ import type { ClusterAddresses } from './records.ts'
 
 /** Members whose server this host cannot reach get the notice from their peers within a few seconds. */
 const HOST_TIMEOUT_MS = 15_000
-/** Longer than for hosts: a node that its orchestrator has fenced counts as stopped only once it runs in another cluster. */
+/** Longer than for hosts: a node that its orchestrator has fenced has stopped only once it runs in another cluster. */
 const ORCHESTRATED_TIMEOUT_MS = 60_000
 const POLL_INTERVAL_MS = 1_000
 const CAVEAT = 'Keep etcd stopped there, because a notice may not stop it in time.'

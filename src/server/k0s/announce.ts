@@ -1,6 +1,6 @@
 /**
  * Makes a controller that has been restored on a new host known to the controllers in its backup. Their installers
- * look for a serving controller before k0sctl may continue (see guard/install-rules.ts). They have no record of this
+ * look for a serving controller before k0sctl may continue (see `decideK0sInstall`). They have no record of this
  * host, and since version 0.33, k0sctl no longer lists it in their configuration.
  */
 import { isIP } from 'node:net'

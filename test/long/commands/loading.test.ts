@@ -12,7 +12,8 @@ import { createJoinToken, startCommand, startServer, startVoter, temporaryDirect
 /** The packages that every command may initialize. Those that consist of ES modules count only toward the size. */
 const BASE_PACKAGES = ['commander', 'long', 'protobufjs']
 const ETCD_CLIENT_PACKAGES = [
-  '@grpc/grpc-js', '@grpc/proto-loader', '@js-sdsl/ordered-map', 'bignumber.js', 'cockatiel', 'etcd3', 'lodash.camelcase'
+  '@grpc/grpc-js', '@grpc/proto-loader', '@js-sdsl/ordered-map', 'bignumber.js', 'cockatiel', 'etcd3',
+  'lodash.camelcase'
 ]
 const X509_PACKAGES = ['reflect-metadata', 'tslib', 'tsyringe']
 const JOINER_PACKAGES = [...BASE_PACKAGES, ...ETCD_CLIENT_PACKAGES, ...X509_PACKAGES, 'semver', 'yaml']

@@ -14,7 +14,7 @@ const QUOTED_COMMAND = /(?:`|<code>|\n *|\| |\$\(|-- |\.\/|npx )lockkeeper ([a-z
 const FOREIGN_OPTIONS = Object.values({
   'etcd': '--enable-v2 --force-new-cluster --initial-cluster --initial-cluster-state --listen-peer-urls ' +
     '--max-learners --peer-auto-tls --peer-cert-allowed-cn --peer-trusted-ca-file --quota-backend-bytes ' +
-    '--listen-client-urls --strict-reconfig-check --trusted-ca-file --cipher-suites',
+    '--listen-client-urls --strict-reconfig-check --trusted-ca-file --cipher-suites --snapshot-count',
   'k0s': '--disable-components --enable-worker --single',
   'kube-apiserver': '--etcd-cafile --etcd-certfile --etcd-keyfile --etcd-servers',
   'kubectl': '--for --now --output --selector --stdin',

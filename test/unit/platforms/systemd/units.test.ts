@@ -1,5 +1,7 @@
 import t from 'tap'
-import { checksumPath, configPath, formatDropIn, SERVICES, UNIT_TEXTS } from '../../../../src/platforms/systemd/units.ts'
+import {
+  checksumPath, configPath, formatDropIn, SERVICES, UNIT_TEXTS
+} from '../../../../src/platforms/systemd/units.ts'
 
 const ROLES = ['server', 'member', 'sync'] as const
 

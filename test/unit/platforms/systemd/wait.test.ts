@@ -31,7 +31,7 @@ async function createHost (t: Test, services: Record<'etcd' | 'server', Service>
     await t.mockImport<typeof Wait>(`${SRC}/platforms/systemd/wait.ts`, {
       [`${SRC}/lib/errors.ts`]: errors,
       [`${SRC}/lib/clock.ts`]: { ...clock, systemClock: { sleep: async (ms: number) => { nowMs += ms } } },
-      [`${SRC}/plan/wait.ts`]: {
+      [`${SRC}/cluster/plan/wait.ts`]: {
         async waitUntil (check: () => Promise<Result>) {
           while (!(await check()).ok) {
             nowMs += POLL_MS
