@@ -1,3 +1,3 @@
 import { runShard } from './support/shard.ts'
 
-await runShard(3, 4)
+await runShard(3, 3)

@@ -2,7 +2,7 @@
  * Runs many unit test files in one process, because starting a process under tap takes longer than most of them do.
  * Each file also runs alone: `npm test FILE`.
  *
- * tap starts files in alphabetical order. The shards come first, and use the CPU while integration tests wait for etcd.
+ * `npm test` starts all of its files at once, so the shards use the CPU while the integration tests wait for etcd.
  *
  * The files share tap's root test, so they must not register hooks or fixtures on it.
  */
