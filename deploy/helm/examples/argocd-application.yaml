@@ -9,7 +9,7 @@ spec:
   source:
     repoURL: ghcr.io/OWNER/charts
     chart: lockkeeper
-    targetRevision: 0.1.0
+    targetRevision: 0.2.0
     helm:
       # Never change these two names: that would create a second, empty cluster.
       releaseName: etcd

@@ -34,7 +34,7 @@ spec:
           initContainers:
             # `snapshot save` would wait silently for an etcd that it cannot reach.
             - name: check
-              image: &image ghcr.io/OWNER/lockkeeper:0.1.0
+              image: &image ghcr.io/OWNER/lockkeeper:0.2.0
               command: [etcdctl, endpoint, health, --command-timeout=20s]
               env: &etcdctl
                 - { name: ETCDCTL_ENDPOINTS, value: "https://etcd:2379" }
