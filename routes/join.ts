@@ -13,7 +13,7 @@ import { listReasons } from '../src/lib/reasons.ts'
 
 const JOIN_REASONS = [
   'BadRequest', 'BadPeerAddress', 'WrongNode', 'TokenExhausted', 'AlreadyMember', 'PeerURLInUse', 'NameInUse',
-  'ClusterFull', 'PayloadTooLarge', ...listReasons(503)
+  'ClusterFull', 'PayloadTooLarge', ...listReasons(503).filter(reason => reason !== 'MaintenanceInProgress')
 ] as const
 
 const JOIN_SCHEMA = {

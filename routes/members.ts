@@ -2,13 +2,13 @@
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { ClusterView, ObservedMember } from '../src/admission/rules/types.ts'
 import { requireToken } from '../src/api/plugins/auth.ts'
-import { Problem, requireView, throwIfBlocked } from '../src/api/plugins/problems.ts'
+import { Problem, requireMember, requireView, throwIfBlocked } from '../src/api/plugins/problems.ts'
 import {
   HoldHeaders, MemberParams, MembershipStatus, MemberSummary, NoContent, RemovalQuery
 } from '../src/api/schemas/schemas.ts'
 import { reportMember, reportMembers } from '../src/api/status/report.ts'
 import type { TokenInfo } from '../src/api/tokens/store.ts'
-import { hexId, isPending, memberIdFromHex } from '../src/lib/etcd.ts'
+import { hexId, isPending } from '../src/lib/etcd.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   const { admission: { views, removeMember }, cluster } = app.joinServices
@@ -65,8 +65,8 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       throw new Problem('WrongRole', `token ${token.id} can remove only its own member. Use an admin token`)
     }
     const message = `requested with token ${token.id}`
-    const blocker = await removeMember(member.id, message, reply.negotiateHoldMs(), { tokenId: token.id })
-    throwIfBlocked(blocker)
+    const requester = { user: `token ${token.id}`, tokenId: token.id }
+    throwIfBlocked(await removeMember(member.id, message, reply.negotiateHoldMs(), requester))
     return reply.status(204).send()
   })
 }
@@ -77,12 +77,6 @@ function ownsMember ({ id, role }: TokenInfo, { records }: ClusterView, member: 
   const record = records.get(member.id)
   // Tokens can be shared, so a token proves ownership only if the joiner sent no member secret.
   return record?.tokenId === id && record.secretHash === undefined
-}
-
-function requireMember (view: ClusterView, hex: string): ObservedMember {
-  const member = view.members.find(({ id }) => id === memberIdFromHex(hex))
-  if (member === undefined) throw new Problem('NotFound', `member ${hex} not found`)
-  return member
 }
 
 export default routes

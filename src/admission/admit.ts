@@ -19,7 +19,7 @@ import { mustWait, refuse } from './rules/types.ts'
 import type { ClusterView, JoinerIdentity, JoinRecord, JoinRequest, Refusal, Wait } from './rules/types.ts'
 import { DELETE_PENDING_OWNER, tryAcquireLock } from './state/join-lock.ts'
 import type { JoinLock } from './state/join-lock.ts'
-import { updateRecord } from './state/records.ts'
+import { recordRemoval, updateRecord } from './state/records.ts'
 import { refreshForWrite } from './view.ts'
 
 /**
@@ -181,6 +181,9 @@ async function removeDeadVoter (attempt: AdmissionAttempt, id: MemberId): Promis
       lock.confirmChange()
       const message = 'it was down, and its node has joined again'
       deps.onMembershipChange?.({ kind: 'removed', node, peerUrl, member: id, message, tokenId: token?.id })
+      // Best effort, because the history must not fail the join.
+      const voter = proof.view.members.find(member => member.id === id)
+      if (voter !== undefined) await recordRemoval(deps, voter, { message, removedBy: node }, lock.guard)
       await clock.sleep(ID_COLLISION_DELAY_MS, lock.signal)
       return undefined
     }

@@ -16,12 +16,12 @@ import type { Countdowns } from './rules/cleanup.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
 import { deadVoters } from './rules/quorum.ts'
 import { probeTtlMs } from './rules/timing.ts'
-import type { ClusterView, JoinRecord, LeaderTraffic, ObservedMember, Refusal, Wait } from './rules/types.ts'
+import type { ClusterView, LeaderTraffic, ObservedMember, Refusal, Wait } from './rules/types.ts'
 import { createCleanupPublisher } from './state/cleanup.ts'
 import type { CleanupPublisher } from './state/cleanup.ts'
 import type { JoinLock } from './state/join-lock.ts'
 import { recordSuccessor } from './state/joiner-reports.ts'
-import { createAdoptedRecord, updateRecord } from './state/records.ts'
+import { recordRemoval, updateRecord } from './state/records.ts'
 
 /** Limits the requests for the leader's metrics, because the view is refreshed many times per second during a join. */
 const MIN_STEP_INTERVAL_MS = 500
@@ -125,11 +125,8 @@ async function removeLocked (
   const { clock, logger, membership } = deps
   // Write the history first, so that it survives a crash after MemberRemove. This write also stands in for a proof of
   // progress: if the leader has not heard from the voter by the sample below, the others have committed it alone.
-  const now = clock.date()
   const message = `unreachable from the server and the leader for ${formatDuration(policy().deadMemberTimeoutMs)}`
-  const recorded = await updateRecord(deps, voter.id, (record): JoinRecord => {
-    return { promotedAt: now, ...record ?? createAdoptedRecord(voter, now), removedAt: now, message }
-  }, lock.guard)
+  const recorded = await recordRemoval(deps, voter, { message }, lock.guard)
   if (!recorded.ok) return
 
   // The decision predates the lock. Read the view last, because its quorum check expires first.
@@ -161,7 +158,7 @@ async function settleRemovals (state: CleanupState, view: ClusterView): Promise<
   const recovered = view.members.find(({ id, alive }) => alive && view.records.get(id)?.removedAt !== undefined)
   if (recovered === undefined) return
   await updateRecord(state.deps, recovered.id, record => {
-    return record && { ...record, removedAt: undefined, message: undefined }
+    return record && { ...record, removedAt: undefined, removedBy: undefined, message: undefined }
   })
 }
 

@@ -2,7 +2,7 @@
 import { systemClock } from '../lib/clock.ts'
 import type { MemberId } from '../lib/etcd.ts'
 import { STALL_TIMEOUT_MS } from './rules/observe.ts'
-import { assessQuorum, CONNECT_GRACE_MS, listDisconnected, missingVoters } from './rules/quorum.ts'
+import { assessQuorum, CONNECT_GRACE_MS, ignoreMaintenance, listDisconnected, missingVoters } from './rules/quorum.ts'
 import type { ClusterView } from './rules/types.ts'
 import type { ViewCache } from './view.ts'
 
@@ -56,7 +56,7 @@ function listUndecided ({ members }: ClusterView): MemberId[] {
 
 /** Reports whether a probe or the read may have timed out, so that longer timeouts could change the view. */
 function hasTimeout (view: ClusterView): boolean {
-  const missing = missingVoters(view)
+  const missing = missingVoters(ignoreMaintenance(view))
   const hasSilentVoter = missing.some(({ health }) => health !== 'down' && health !== 'stalled')
   const hasSlowMember = view.members.some(({ health }) => health === 'slow')
   const isReadUnexplained = view.stale && (missing.length === 0 || assessQuorum(view) !== 'lost')

@@ -1,5 +1,7 @@
+import { resolveHost } from '../lib/dns.ts'
 import { UsageError } from '../lib/errors.ts'
 import { hexId } from '../lib/etcd.ts'
+import { isLocalAddress, listHosts } from '../lib/net.ts'
 import { displayName } from './rules/quorum.ts'
 import type { ClusterView, ObservedMember } from './rules/types.ts'
 
@@ -21,4 +23,19 @@ export function findMember (view: ClusterView, nameOrId: string): ObservedMember
       { code: 'MemberAmbiguous', hint: 'Specify the ID instead' })
   }
   return byName
+}
+
+/**
+ * Returns the member that runs on this host, or undefined if that is not known.
+ *
+ * A peer URL tells nothing behind NAT, or if the host has several members. The member that responds on loopback only
+ * comes second, because a local proxy may lead to any of them.
+ */
+export async function findHostMember ({ members }: ClusterView): Promise<ObservedMember | undefined> {
+  const isLocal = await Promise.all(members.map(async ({ peerUrls }) => {
+    const addresses = await Promise.all(listHosts(peerUrls).map(resolveHost))
+    return addresses.flat().some(isLocalAddress)
+  }))
+  const byAddress = members.filter((_, index) => isLocal[index])
+  return byAddress.length === 1 ? byAddress[0] : members.find(({ localUrl }) => localUrl !== undefined)
 }

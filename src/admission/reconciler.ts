@@ -17,7 +17,7 @@ import { displayName, pendingMembers } from './rules/quorum.ts'
 import type { ClusterView, JoinRecord, LockValue, ObservedMember } from './rules/types.ts'
 import { DELETE_PENDING_OWNER, tryAcquireLock } from './state/join-lock.ts'
 import type { JoinLock } from './state/join-lock.ts'
-import { deleteUnleasedKeys } from './state/lease.ts'
+import { deleteObsoleteKeys } from './state/lease.ts'
 import { createAdoptedRecord, pruneRecords, recordEviction, updateRecord } from './state/records.ts'
 import { refreshForWrite } from './view.ts'
 
@@ -92,7 +92,7 @@ export function startReconciler (context: AdmissionContext): Reconciler {
     if (isClosed) return 'wait'
     const join = current
     if (join === undefined) {
-      if (!view.stale) void deleteUnleasedKeys(context.deps, view.unleasedKeys)
+      if (!view.stale) void deleteObsoleteKeys(context.deps, view.obsoleteKeys)
       const adopted = await adoptOrphan(context, view)
       if (adopted === undefined || !track(adopted)) return 'wait'
       logger.step('adopted', { node: adopted.node, peerUrl: adopted.peerUrl, member: adopted.memberId })

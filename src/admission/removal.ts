@@ -15,7 +15,7 @@ import type { ProofState, ProvenRemoval } from './proof.ts'
 import { describeOutage } from './responses.ts'
 import { findOwner } from './rules/ownership.ts'
 import { chooseProposer } from './rules/proposer.ts'
-import { explainStaleView, formatMember } from './rules/quorum.ts'
+import { explainStaleView, formatMember, readyVoters } from './rules/quorum.ts'
 import { decideRemoval, listVotersToSync } from './rules/removal.ts'
 import { chooseTransferee } from './rules/transferee.ts'
 import { mustWait } from './rules/types.ts'
@@ -23,7 +23,8 @@ import type { ClusterView, ObservedMember, Refusal, Wait } from './rules/types.t
 import { tryAcquireLock } from './state/join-lock.ts'
 import type { JoinLock } from './state/join-lock.ts'
 import { revokeLease } from './state/lease.ts'
-import { recordEviction } from './state/records.ts'
+import { recordEviction, recordRemoval } from './state/records.ts'
+import type { RemovalCause } from './state/records.ts'
 import { refreshForWrite } from './view.ts'
 
 /** etcd rejects a removal until its voters have been connected for 5 s, and while it applies another change. */
@@ -37,6 +38,8 @@ type RemovalBlocker = Wait & { readonly mayBeRemoved?: true } | Refusal
 export interface RemovalOptions {
   /** How long to retry while the removal is blocked. */
   readonly timeoutMs: number
+  /** Who asked for the removal, for the history. */
+  readonly user?: string
   /** The token with which the removal was requested, if any. */
   readonly tokenId?: string
   /**
@@ -55,7 +58,9 @@ export interface RemovalOptions {
 /** The progress of one request to remove a member. */
 interface Removal {
   readonly id: MemberId
-  readonly message: string
+  readonly cause: RemovalCause
+  /** Whether the cause has been recorded under the current lock. */
+  isRecorded: boolean
   lock: JoinLock | undefined
   readonly proofState: ProofState
   hasAttemptedTransfer: boolean
@@ -69,9 +74,9 @@ interface Removal {
 /**
  * Removes a member if the cluster retains quorum without it. Idempotent.
  *
- * Removing a voter takes up to three steps: acquire the lock, transfer leadership, and call MemberRemove. Another voter
- * can fail during any of them, so each iteration repeats the quorum check on a fresh view and performs only one step.
- * The last two also need a proof from the voters that remain.
+ * Removing a voter takes up to four steps: acquire the lock, record the cause, transfer leadership, and call
+ * MemberRemove. Another voter can fail during any of them, so each iteration repeats the quorum check on a fresh view
+ * and performs only one step. The last two also need a proof from the voters that remain.
  *
  * @param message the cause of the removal, for the log and the join record
  * @returns the blocker, or undefined once etcd has confirmed the removal, or the member is gone from the member list
@@ -81,7 +86,8 @@ export async function removeMember (
 ): Promise<RemovalBlocker | undefined> {
   const removal: Removal = {
     id,
-    message,
+    cause: { message, removedBy: options.user },
+    isRecorded: false,
     lock: undefined,
     proofState: new Map(),
     hasAttemptedTransfer: false,
@@ -186,13 +192,19 @@ async function takeNextStep (
   const { lock } = removal
   const verdict = decideRemoval(view, member, lock?.revision)
   if (verdict.kind === 'refuse' || verdict.kind === 'wait') return verdict
-  if (verdict.kind === 'evict') return requestEviction(context, member, removal.message)
+  if (verdict.kind === 'evict') return requestEviction(context, member, removal.cause)
   if (lock?.isActive() !== true) {
     await lock?.release()
     const acquired = await tryLockForRemoval(context, member)
     if (!acquired.ok) return explainLockFailure(view, member, acquired.failure)
     removal.lock = acquired.value
+    removal.isRecorded = false
     return undefined
+  }
+  if (!removal.isRecorded) {
+    const recorded = await recordRemoval(context.deps, member, removal.cause, lock.guard)
+    removal.isRecorded = recorded.ok
+    return recorded.ok ? undefined : failureToWait(recorded.failure)
   }
   const proof = await proveRemoval(context.deps, removal.proofState, { view, lock }, member)
   if (proof.kind === 'wait') return proof
@@ -237,8 +249,10 @@ export async function cancelJoins (context: AdmissionContext, tokenIds: readonly
 }
 
 /** Marks a pending member for eviction by the lock holder. Removing the member here would race with its promotion. */
-async function requestEviction ({ deps }: AdmissionContext, member: ObservedMember, message: string): Promise<Wait> {
-  const recorded = await recordEviction(deps, member, { message, removalRequested: true })
+async function requestEviction (
+  { deps }: AdmissionContext, member: ObservedMember, cause: RemovalCause
+): Promise<Wait> {
+  const recorded = await recordEviction(deps, member, { ...cause, removalRequested: true })
   if (!recorded.ok) return failureToWait(recorded.failure)
   return mustWait('JoinInProgress', `member ${hexId(member.id)} is being removed`)
 }
@@ -258,7 +272,7 @@ export async function tryLockForRemoval (
 async function transferLeadership (
   { deps }: AdmissionContext, view: ClusterView, leader: ObservedMember, lock: JoinLock
 ): Promise<void> {
-  const transferee = chooseTransferee(view.members, leader, view.replicas)
+  const transferee = chooseTransferee(readyVoters(view), leader, view.replicas)
   if (transferee !== undefined) await deps.membership.moveLeader(leader, transferee.id, lock.callOptions())
 }
 

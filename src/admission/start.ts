@@ -6,6 +6,8 @@ import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { startCleanup } from './cleanup.ts'
 import type { AdmissionContext } from './context.ts'
 import { createGatekeeper } from './gatekeeper.ts'
+import { beginMaintenance, endMaintenance } from './maintenance.ts'
+import type { Begun, Ended, MaintenanceRequest, WaitOptions } from './maintenance.ts'
 import type { AdmissionDeps, EtcdSettings, HostResolver } from './ports.ts'
 import { startReconciler } from './reconciler.ts'
 import { cancelJoins, removeMember } from './removal.ts'
@@ -41,6 +43,10 @@ export interface AdmissionService {
   removeMember: (
     id: MemberId, message: string, timeoutMs: number, options?: Omit<RemovalOptions, 'timeoutMs'>
   ) => Promise<Wait | Refusal | undefined>
+  /** Gives a member its turn to be down. */
+  beginMaintenance: (request: MaintenanceRequest, options: WaitOptions) => Promise<Begun | Wait | Refusal>
+  /** Ends a member's turn once it has caught up, or at once with `force`. */
+  endMaintenance: (id: MemberId, force: boolean, options: WaitOptions) => Promise<Ended | Wait | Refusal>
   /** Cancels the queued and unstarted joins of a revoked token. */
   cancelJoins: (tokenId: string) => Promise<boolean>
   /** Pauses admission on all replicas, or resumes it if `pause` is undefined. Returns undefined on success. */
@@ -67,6 +73,16 @@ export async function startAdmission (
   const cleanup = startCleanup(context)
   const gatekeeper = createGatekeeper(context, reconciler, createQueue(deps, policy, replica.id))
   const closed = new AbortController()
+
+  /** Otherwise the caller's next request could be answered from a view that predates its change. */
+  async function refreshAfter<Result extends { readonly kind: string } | undefined> (
+    change: Promise<Result>
+  ): Promise<Result> {
+    const result = await change
+    if (result?.kind !== 'wait') await views.refresh()
+    return result
+  }
+
   await (startupWaitMs === undefined ? views.refresh() : waitAtMost(startupWaitMs, views.refresh()))
   return {
     gatekeeper,
@@ -77,13 +93,10 @@ export async function startAdmission (
     async removeMember (id, message, timeoutMs, options) {
       return removeMember(context, id, message, { ...options, timeoutMs })
     },
+    beginMaintenance: async (request, options) => refreshAfter(beginMaintenance(context, request, options)),
+    endMaintenance: async (id, force, options) => refreshAfter(endMaintenance(context, id, force, options)),
     cancelJoins: async tokenId => cancelJoins(context, [tokenId]),
-    async setPause (pause) {
-      const blocker = await setPause(deps.store, pause)
-      // Otherwise the caller's next request could be answered from a view that predates the change.
-      if (blocker === undefined) await views.refresh()
-      return blocker
-    },
+    setPause: async pause => refreshAfter(setPause(deps.store, pause)),
     publishReport: async report => registration.publishReport(report, views.latest()),
     async close () {
       closed.abort()

@@ -231,7 +231,8 @@ function createViewReader (deps: AdmissionDeps, { savedSettings = [], isK0s = fa
     const observed = await observeMembers(local.value, options)
     const knownAlarm = failure.kind === 'corrupt' ? 'CORRUPT' : undefined
     const { clusterId } = local.value
-    const view = buildView({ readAtMs, stale: true, clusterId, isK0s, ...observed, ...state }, knownAlarm)
+    const lastKnown = { ...state, maintenance: undefined }
+    const view = buildView({ readAtMs, stale: true, clusterId, isK0s, ...observed, ...lastKnown }, knownAlarm)
     return { view, outage: explainFailedRead(view, failure) }
   }
 }

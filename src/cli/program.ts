@@ -35,6 +35,7 @@ const COMMANDS: CommandLoaders = {
   health: async () => (await import('./commands/health.ts')).healthCommand(),
   doctor: async () => (await import('./commands/doctor.ts')).doctorCommand(),
   member: async args => addCommands(memberCommand(), MEMBER_COMMANDS, args),
+  maintenance: async () => (await import('./commands/maintenance.ts')).maintenanceCommand(),
   token: async () => (await import('./commands/token.ts')).tokenCommand(),
   cert: async () => (await import('./commands/cert.ts')).certCommand(),
   backup: async () => (await import('./commands/backup.ts')).backupCommand(),

@@ -276,6 +276,11 @@ export function removalTimeoutOption (): Option {
     duration(1_000, HOUR_MS), '1m')
 }
 
+/** Returns the --timeout option of `lockkeeper maintenance`. In a parallel run, the last host waits for all others. */
+export function maintenanceTimeoutOption (awaited: string): Option {
+  return option('--timeout <duration>', `maximum time to wait for ${awaited}`, duration(1_000, 24 * HOUR_MS), '30m')
+}
+
 /** Returns the --timeout option of `lockkeeper defrag`. */
 export function defragTimeoutOption (): Option {
   return option('--timeout <duration>', 'maximum time for each step, such as defragmenting one member',

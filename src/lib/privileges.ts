@@ -7,7 +7,7 @@
  */
 // eslint-disable-next-line no-restricted-imports -- ext4 and XFS persist a new directory with its first flushed file
 import { mkdirSync } from 'node:fs'
-import { userInfo } from 'node:os'
+import { hostname, userInfo } from 'node:os'
 import { errorMessage, UsageError } from './errors.ts'
 import { findPathOwner } from './path-owner.ts'
 
@@ -26,6 +26,8 @@ interface StateOwner extends UserIdentity {
 }
 
 const NOGROUP = 65_534
+/** Linux's LOGIN_NAME_MAX. */
+const MAX_USER_NAME_LENGTH = 256
 
 /** Node's types mark the credential functions as optional, for Windows, and omit `initgroups`. */
 const posix = process as Required<NodeJS.Process> & { initgroups: (user: string, extraGroup: number) => void }
@@ -117,8 +119,14 @@ function findStateOwner (stateFile: string): StateOwner | undefined {
   }
 }
 
+/** Returns who ran this command, as USER@HOST, for display. It proves nothing, because the caller sets SUDO_USER. */
+export function describeInvoker (): string {
+  const sudoUser = process.env['SUDO_USER'] ?? ''
+  return `${sudoUser === '' ? invokingUserName() : sudoUser.slice(0, MAX_USER_NAME_LENGTH)}@${hostname()}`
+}
+
 /** Returns the name of the user who ran this command, or the uid if it has no account, as is common in containers. */
-export function invokingUserName (): string {
+function invokingUserName (): string {
   if (droppedUser() !== undefined) return 'root'
   try {
     return userInfo().username

@@ -17,6 +17,7 @@ export type RetryableReason =
   | 'EtcdUnreachable' | 'EtcdPermissionDenied' | 'EtcdBusy' | 'Paused' | 'QueueFull' | 'TokenStoreUnavailable'
   | 'ReplacementDelayed' | 'Defragmenting' | 'QuorumUnknown' | 'ClusterUnconfirmed' | 'ExternalLearner'
   | 'EndpointsDisagree' | 'EtcdVersionUnsupported' | 'UnsafePeerURL' | 'LeaderCertificateExpired' | 'CaRotating'
+  | 'MaintenanceInProgress'
 
 /** Makes the compiler check that every wait reason has a Retry-After. */
 type RetryableReasons = Readonly<Record<RetryableReason, Required<Reason>>>
@@ -147,6 +148,18 @@ export const REASONS = {
     meaning: 'Removing the last voter would destroy the cluster.',
     remediation: 'Add another member first. To destroy the cluster, stop etcd and delete its data.'
   },
+  OutageNotAccepted: {
+    status: 409,
+    title: 'The maintenance would stop the cluster',
+    meaning: 'A cluster of one or two voters has no quorum while one of them is down.',
+    remediation: 'Grow the cluster to three voters first, or accept the outage with `--yes` or `allowOutage`.'
+  },
+  ServerOutdated: {
+    status: 409,
+    title: 'A server does not know of maintenance',
+    meaning: 'A server older than 0.2.0 would count on a member in maintenance, or remove it as dead.',
+    remediation: 'Upgrade every server. `lockkeeper status` names those that differ.'
+  },
   PayloadTooLarge: {
     status: 413,
     title: 'The request body is too large',
@@ -264,6 +277,13 @@ export const REASONS = {
       'default within 5 minutes.',
     retryAfter: 5,
     remediation: RETRIED_AUTOMATICALLY
+  },
+  MaintenanceInProgress: {
+    status: 503,
+    title: 'It is another member\'s turn to be down',
+    meaning: 'Another member is in maintenance, or an installer is restarting one.',
+    retryAfter: 5,
+    remediation: 'Wait. If that maintenance was forgotten, end it with the command in the error detail.'
   },
   EtcdUnreachable: {
     status: 503,

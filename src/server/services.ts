@@ -1,5 +1,6 @@
 /** Starts what runs behind the join API: the etcd client, the token store, admission, and their upkeep. */
 import { randomUUID } from 'node:crypto'
+import { hostname } from 'node:os'
 import type { AdmissionDeps } from '../admission/ports.ts'
 import type { ReplicaInfo } from '../admission/rules/types.ts'
 import { startAdmission } from '../admission/start.ts'
@@ -92,7 +93,7 @@ async function openAdmission (
 ): Promise<AdmissionService> {
   const { dataDir, logger, metrics, onClose } = context
   const deps = { ...toAdmissionDeps(connection, createAdmissionLogger(logger, metrics)), onMembershipChange }
-  const identity = { ...replica, id: randomUUID(), version: VERSION }
+  const identity = { ...replica, id: randomUUID(), host: hostname(), version: VERSION }
   const startOptions = { savedSettings, isK0s: k0s !== undefined, startupWaitMs }
   const admission = await startAdmission(deps, settings.policy, identity, startOptions)
   let closed: Promise<void> | undefined

@@ -109,12 +109,14 @@ export function view (members: readonly ObservedMember[], overrides: Partial<Clu
     successors: [],
     queue: [],
     pause: undefined,
+    maintenance: undefined,
+    restartingHost: undefined,
     rotation: [],
     records: new Map(learners.map(member => [member.id, createAdoptedRecord(member, '')])),
     replicas: [],
     settings: {},
     settingsSource: { kind: 'unset' },
-    unleasedKeys: [],
+    obsoleteKeys: [],
     ...overrides
   }
 }

@@ -26,10 +26,11 @@ for (const file of readdirSync(DIRECTORY)) {
   const secretTasks = tasks.filter(task => USES_TOKEN.test(JSON.stringify(task)))
 
   t.test(`${file} logs no task that has a token, at any verbosity`, async t => {
-    t.equal(secretTasks.length, 2, 'one task creates the token, and one uses it')
+    t.equal(secretTasks.length, file === 'reboot.yml' ? 0 : 2, 'if a task creates a token, one other uses it')
     for (const task of secretTasks) t.equal(task.no_log, true, task.name)
   })
 
+  if (secretTasks.length === 0) continue
   t.test(`${file} fails with the error that no_log hides`, async t => {
     for (const task of secretTasks) {
       const { name, register = '' } = task

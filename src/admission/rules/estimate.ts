@@ -9,7 +9,9 @@
 import { isStarted } from '../../lib/etcd.ts'
 import { parseTimestamp } from '../../lib/timestamp.ts'
 import type { Policy } from './policy.ts'
-import { clusterRequiresAllVoters, findMembershipLock, pendingMembers, quorum, readyVoters, voters } from './quorum.ts'
+import {
+  clusterRequiresAllVoters, findMembershipLock, ignoreMaintenance, pendingMembers, quorum, readyVoters, voters
+} from './quorum.ts'
 import { describesJoin } from './types.ts'
 import type { ClusterView } from './types.ts'
 import { admissionBlocker } from './verdict.ts'
@@ -112,7 +114,7 @@ function acceptsMemberAtMs (view: ClusterView, voterCount: number, connectedAtMs
 
 /** A voter without a recorded join predates Lockkeeper, so it counts as long connected. */
 function listConnectionTimesMs (view: ClusterView, nowMs: number): number[] {
-  return readyVoters(view).map(({ id, readyForMs }) => {
+  return readyVoters(ignoreMaintenance(view)).map(({ id, readyForMs }) => {
     const record = view.records.get(id)
     return record === undefined || !describesJoin(record) ? -Infinity : -ageMs(record.startedAt, readyForMs, nowMs)
   })

@@ -24,19 +24,29 @@ export function voters (view: ClusterView): readonly ObservedMember[] {
   return view.members.filter(member => !member.isLearner)
 }
 
+/** Reports whether it is the member's turn to be down. It then counts as down even while it runs, but never as dead. */
+export function isInMaintenance ({ maintenance }: ClusterView, { id }: Pick<Member, 'id'>): boolean {
+  return maintenance?.memberId === id
+}
+
+/** Returns the view without its maintenance, for a caller that needs the members' true health. */
+export function ignoreMaintenance (view: ClusterView): ClusterView {
+  return view.maintenance === undefined ? view : { ...view, maintenance: undefined }
+}
+
 /** Returns the voters that currently count toward quorum. */
 export function readyVoters (view: ClusterView): readonly ObservedMember[] {
-  return voters(view).filter(member => member.ready && isStarted(member))
+  return voters(view).filter(member => member.ready && isStarted(member) && !isInMaintenance(view, member))
 }
 
-/** Returns the voters that are down, partitioned or unstarted. */
+/** Returns the voters that are down, partitioned, unstarted or in maintenance. */
 export function missingVoters (view: ClusterView): readonly ObservedMember[] {
-  return voters(view).filter(member => !member.ready || !isStarted(member))
+  return voters(view).filter(member => !member.ready || !isStarted(member) || isInMaintenance(view, member))
 }
 
-/** Returns the started voters that do not respond to this server. */
+/** Returns the started voters that do not respond to this server, although they are expected to. */
 export function deadVoters (view: ClusterView): readonly ObservedMember[] {
-  return voters(view).filter(member => !member.alive && isStarted(member))
+  return voters(view).filter(member => !member.alive && isStarted(member) && !isInMaintenance(view, member))
 }
 
 /**
@@ -85,6 +95,7 @@ export function explainStaleView (view: ClusterView, suffix = missingVotersSuffi
 /** Lists the voters that are not ready, for the end of a message. Empty if there are none. */
 export function missingVotersSuffix (view: ClusterView): string {
   const missing = missingVoters(view).map(voter => {
+    if (isInMaintenance(view, voter)) return describeMaintenance(view)
     if (voter.lacksProof === true) return `${formatMember(voter)} ${UNPROVEN_MESSAGE}`
     if (voter.peer === 'other-service') return `${formatMember(voter)} has a peer URL at which something else responds`
     if (voter.isUnreachableLocally === true && voter.resolvesToLoopback === true) {
@@ -94,6 +105,14 @@ export function missingVotersSuffix (view: ClusterView): string {
     return `${formatMember(voter)} is ${isResponding ? 'not ready' : voter.health}`
   })
   return missing.length === 0 ? '' : `; ${missing.join(', ')}`
+}
+
+/** Names the member in maintenance, and the command that ends it. Returns undefined if there is none. */
+export function describeMaintenance (view: ClusterView): string | undefined {
+  const member = view.members.find(candidate => isInMaintenance(view, candidate))
+  if (member === undefined || view.maintenance === undefined) return undefined
+  return `${formatMember(member)} is in maintenance (${view.maintenance.reason}) until ` +
+    `\`lockkeeper maintenance end ${hexId(member.id)}\``
 }
 
 /** Reports whether a member has responded, and has said that it has no leader. */
@@ -126,6 +145,12 @@ export function canRemoveSafely (view: ClusterView, voter: ObservedMember): bool
   const newQuorum = quorum(voters(view).length - 1)
   const remaining = readyVoters(view).filter(member => member.id !== voter.id && !reportsNoLeader(member))
   return largestConnectedGroup(remaining).length >= newQuorum
+}
+
+/** Reports whether the other voters are ready, and connected well enough, to elect a leader while `stopped` is down. */
+export function keepsQuorumWithout (view: ClusterView, stopped: ObservedMember): boolean {
+  const others = readyVoters(view).filter(({ id }) => id !== stopped.id)
+  return largestConnectedGroup(others).length >= quorum(voters(view).length)
 }
 
 /**

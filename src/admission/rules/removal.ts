@@ -6,7 +6,7 @@ import {
 } from './quorum.ts'
 import { mustWait, refuse } from './types.ts'
 import type { ClusterView, ObservedMember, Refusal, Wait } from './types.ts'
-import { checkDefragInProgress } from './verdict.ts'
+import { checkLockedOperation } from './verdict.ts'
 
 export type RemovalVerdict =
   /** Remove the voter while holding the join lock. */
@@ -39,7 +39,7 @@ export function decideRemoval (view: ClusterView, member: ObservedMember, ownLoc
   }
   if (view.lock !== undefined && view.lock.createRevision !== ownLockRevision) {
     const { node } = view.lock.value
-    return checkDefragInProgress(view) ??
+    return checkLockedOperation(view) ??
       mustWait('JoinInProgress', `members join and leave one at a time, and ${node} is joining or leaving`)
   }
   return { kind: 'remove' }

@@ -162,8 +162,8 @@ export interface JoinerIdentity extends Owner {
 
 /** The value of the join lock: the joining node, and the server replica that reconciles its member. */
 export interface LockValue extends JoinerIdentity {
-  /** Set if the holder is not changing the membership. `node` is then the host that runs the operation. */
-  readonly operation?: 'defrag'
+  /** Set if the holder is not changing the membership. `node` is then the host that the operation is for. */
+  readonly operation?: 'defrag' | 'maintenance'
   /** Absent until MemberAdd returns. */
   readonly memberId?: MemberId
   readonly replica: string
@@ -241,6 +241,17 @@ export interface Pause {
   readonly since: string
 }
 
+/** A member's turn to be down. */
+export interface Maintenance {
+  readonly memberId: MemberId
+  readonly user: string
+  readonly reason: string
+  /** An RFC 3339 timestamp, for display only. */
+  readonly since: string
+}
+
+export type StoredMaintenance = Maintenance & Pick<KeyValue, 'modRevision'>
+
 /** The history of one membership. Timestamps are RFC 3339; verdicts depend only on whether they are set. */
 export interface JoinRecord extends Owner {
   readonly memberId: MemberId
@@ -263,8 +274,10 @@ export interface JoinRecord extends Owner {
   /** Written before the eviction starts. Once set, the member is never resumed or promoted. */
   readonly evictingAt?: string
   readonly evictedAt?: string
-  /** Written before dead-member cleanup removes the voter. Meaningless while the voter is still a member. */
+  /** May be written before the voter is removed. Meaningless while the voter is still a member. */
   readonly removedAt?: string | undefined
+  /** Who asked for the removal or the eviction. Absent if a server decided on it. */
+  readonly removedBy?: string | undefined
   /** The cause of the removal. */
   readonly message?: string | undefined
   /** The time from admission to promotion, measured on a monotonic clock. */
@@ -311,6 +324,8 @@ export interface ReplicaReport {
 export interface ReplicaInfo extends ReplicaReport {
   readonly id: string
   readonly address: string
+  /** The host name, for display. It tells apart the servers behind one address. */
+  readonly host?: string | undefined
   readonly version: string
   readonly caFingerprint: string
 }
@@ -365,6 +380,10 @@ export interface ClusterView {
   /** The dead voters whose place a joiner is ready to take. */
   readonly successors: readonly MemberId[]
   readonly pause: Pause | undefined
+  /** Always for one of `members`. A stale view has none, so that a turn never hides or prolongs an outage. */
+  readonly maintenance: StoredMaintenance | undefined
+  /** The host whose installer holds the restart lock. */
+  readonly restartingHost: string | undefined
   /** The members that take part in a rotation of the CAs. Any etcd client can forge these, so they only delay joins. */
   readonly rotation: readonly RotationProgress[]
   /** Oldest first. */
@@ -373,8 +392,11 @@ export interface ClusterView {
   /** The settings in force, which outlive their key in etcd. */
   readonly settings: StoredSettings
   readonly settingsSource: SettingsDecision
-  /** The keys that need a lease and have none. They have no holder, so the other fields omit them. */
-  readonly unleasedKeys: ReadonlyArray<Pick<KeyValue, 'key' | 'modRevision'>>
+  /**
+   * The keys that mean nothing, so the other fields omit them: those that need a lease and have none, and a maintenance
+   * that is not a member's.
+   */
+  readonly obsoleteKeys: ReadonlyArray<Pick<KeyValue, 'key' | 'modRevision'>>
 }
 
 /** How far a member has come in a rotation of the CAs. */
@@ -459,6 +481,7 @@ export type JoinerDescription = Pick<JoinRequest, 'node' | 'peerAddress' | 'remo
 export type RefusalReason =
   | 'BadPeerAddress' | 'AlreadyMember' | 'PeerURLInUse' | 'NameInUse'
   | 'ClusterFull' | 'TokenExhausted' | 'LastVoter' | 'BadRequest' | 'WrongNode'
+  | 'NotFound' | 'ServerOutdated' | 'OutageNotAccepted'
 
 export interface Wait {
   readonly kind: 'wait'

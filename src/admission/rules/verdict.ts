@@ -18,8 +18,8 @@ import type { Ownership } from './ownership.ts'
 import { isPlainUrl, normalizePeerUrl, validatePeerAddresses, validatePeerUrlForCluster } from './peer-url.ts'
 import type { Policy } from './policy.ts'
 import {
-  canRemoveSafely, clusterRequiresAllVoters, deadVoters, displayName, explainPending, explainStaleView, formatMember,
-  missingVotersSuffix, pendingMembers, quorum, readyVoters, voters
+  canRemoveSafely, clusterRequiresAllVoters, deadVoters, describeMaintenance, displayName, explainPending,
+  explainStaleView, formatMember, isInMaintenance, missingVotersSuffix, pendingMembers, quorum, readyVoters, voters
 } from './quorum.ts'
 import { mustWait, refuse } from './types.ts'
 import type { ClusterView, HostProof, JoinRequest, ObservedMember, Refusal, Wait } from './types.ts'
@@ -186,7 +186,7 @@ function findPredecessor (
   const hasName = (member: ObservedMember): boolean => member.name === node
   const hasPeerUrl = (member: ObservedMember): boolean => member.normalizedPeerUrls.includes(peerUrl)
   function willBeRemoved (member: ObservedMember): boolean {
-    if (member.alive || !isStarted(member)) return false
+    if (member.alive || !isStarted(member) || isInMaintenance(view, member)) return false
     return member.isLearner ? !isExternalLearner(view, member) : deadMemberTimeoutMs > 0
   }
   const holders = view.members.filter(member => hasName(member) || hasPeerUrl(member))
@@ -397,14 +397,17 @@ function checkChangeInProgress (view: ClusterView, ownLockRevision?: bigint): Wa
   }
   if (view.lock !== undefined && view.lock.createRevision !== ownLockRevision) {
     const { node } = view.lock.value
-    return checkDefragInProgress(view) ??
+    return checkLockedOperation(view) ??
       mustWait('JoinInProgress', `controllers join one at a time, and ${node} is joining or leaving`)
   }
   return undefined
 }
 
-/** Returns a wait if `lockkeeper defrag` holds the join lock. */
-export function checkDefragInProgress ({ lock }: ClusterView): Wait | undefined {
+/** Returns a wait if the holder of the join lock is not changing the membership. */
+export function checkLockedOperation ({ lock }: ClusterView): Wait | undefined {
+  if (lock?.value.operation === 'maintenance') {
+    return mustWait('JoinInProgress', `${lock.value.node} holds the join lock to begin its maintenance`)
+  }
   if (lock?.value.operation !== 'defrag') return undefined
   return mustWait('Defragmenting', `\`lockkeeper defrag\` on ${lock.value.node} holds the join lock`)
 }
@@ -419,6 +422,11 @@ function checkReadyToReplace (view: ClusterView, existing: ExistingMembership): 
   // A voter with a wrong peer URL works as long as it can dial the leader, and its client port may be closed to us.
   if (member.peer === 'other-service') {
     const cause = `it may be running, but ${explainOtherService(member)}. ${formatConflictHint(member, 'peer URL')}`
+    return { ...cannotReplace(cause), isJoinerSpecific: true }
+  }
+  // The member is expected to be down, so no length of silence shows that it is lost.
+  if (isInMaintenance(view, member) && !existing.isVerified) {
+    const cause = `the server cannot verify the joiner's identity, and ${describeMaintenance(view) ?? ''}`
     return { ...cannotReplace(cause), isJoinerSpecific: true }
   }
   const isDelayed = member.unreachableForMs < replaceAfterMs

@@ -4,8 +4,8 @@ import { BOOLEAN, FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS, UINT64 } fro
 import type { Logger } from '../../lib/logger.ts'
 import { REASON_CODES } from '../../lib/reasons.ts'
 import type {
-  BlockedJoiner, JoinerIdentity, JoinRecord, LockValue, Pause, PendingCleanup, ReplicaInfo, RotationProgress,
-  Slowdown, StoredSettings, WaitingReplacement
+  BlockedJoiner, JoinerIdentity, JoinRecord, LockValue, Maintenance, Pause, PendingCleanup, ReplicaInfo,
+  RotationProgress, Slowdown, StoredSettings, WaitingReplacement
 } from '../rules/types.ts'
 
 /** Parses JSON text. Returns undefined for a malformed value. */
@@ -61,7 +61,13 @@ export const parseBlockedJoiner = createParser<BlockedJoiner>({
 /** Parses the value of the join lock, or of a queue entry, which has a subset of the same fields. */
 export const parseLockValue = createParser<LockValue>({
   required: { node: STRING, peerAddress: STRING, replica: STRING, since: STRING },
-  optional: { tokenId: STRING, secretHash: STRING, memberId: UINT64, message: STRING, operation: { enum: ['defrag'] } }
+  optional: {
+    tokenId: STRING,
+    secretHash: STRING,
+    memberId: UINT64,
+    message: STRING,
+    operation: { enum: ['defrag', 'maintenance'] }
+  }
 })
 
 /** Parses the entry of a joiner that is waiting to replace a voter. */
@@ -88,6 +94,12 @@ export const parsePause = createParser<Pause>({
   optional: {}
 })
 
+/** Parses the value of the maintenance key. */
+export const parseMaintenance = createParser<Maintenance>({
+  required: { memberId: UINT64, user: STRING, reason: STRING, since: STRING },
+  optional: {}
+})
+
 /** Parses a member's progress in a rotation of the CAs. */
 export const parseRotationProgress = createParser<RotationProgress>({
   required: {
@@ -104,7 +116,7 @@ export const parseRotationProgress = createParser<RotationProgress>({
 /** Parses the registration of a server replica. */
 export const parseReplica = createParser<ReplicaInfo>({
   required: { id: STRING, address: STRING, version: STRING, caFingerprint: STRING },
-  optional: { memberId: UINT64, protection: STRING, slowdowns: SLOWDOWNS }
+  optional: { host: STRING, memberId: UINT64, protection: STRING, slowdowns: SLOWDOWNS }
 })
 
 /** Half of the smallest max-request-bytes, so that the settings can always be written back. */
@@ -137,6 +149,7 @@ export const parseJoinRecord = createParser<JoinRecord>({
     evictingAt: STRING,
     evictedAt: STRING,
     removedAt: STRING,
+    removedBy: STRING,
     message: STRING,
     durationMs: NUMBER
   }

@@ -74,7 +74,7 @@ export async function createLeasedKey (
   // is still in flight, it fails because its lease no longer exists.
   await revokeLease(deps, leaseId)
   if (!written.ok) return written
-  await deleteUnleasedKeys(deps, written.value.reads.flat().filter(isUnleased))
+  await deleteObsoleteKeys(deps, written.value.reads.flat().filter(isUnleased))
   return ok(undefined)
 }
 
@@ -84,13 +84,13 @@ export function isUnleased ({ leaseId }: KeyValue): boolean {
 }
 
 /**
- * Deletes keys that need a lease and have none, unless one of them has changed since it was read. Such a key has no
- * holder, and would never expire. `etcdctl make-mirror` copies keys in that way. Best effort: the caller repeats it.
+ * Deletes keys that have no holder and would never expire, unless one of them has changed since it was read.
+ * `etcdctl make-mirror`, for one, copies keys without their leases. Best effort: the caller repeats it.
  */
-export async function deleteUnleasedKeys (
-  { store, logger }: AdmissionDeps, unleased: ReadonlyArray<Pick<KeyValue, 'key' | 'modRevision'>>
+export async function deleteObsoleteKeys (
+  { store, logger }: AdmissionDeps, obsolete: ReadonlyArray<Pick<KeyValue, 'key' | 'modRevision'>>
 ): Promise<void> {
-  const batch = unleased.slice(0, MAX_DELETES_PER_TXN)
+  const batch = obsolete.slice(0, MAX_DELETES_PER_TXN)
   if (batch.length === 0) return
   const deleted = await store.txn({
     compare: batch.map(({ key, modRevision }) => ({ key, modRevision })),

@@ -5,10 +5,11 @@ import { mustWait } from '../rules/types.ts'
 import type { Pause, Wait } from '../rules/types.ts'
 
 export const PAUSE_KEY = 'pause'
-export const DEFAULT_PAUSE_REASON = 'no reason given'
+/** Stands in for the reason of a pause or a maintenance. */
+export const DEFAULT_REASON = 'no reason given'
 
 /** Returns a pause that begins now. */
-export function createPause (user: string, reason = DEFAULT_PAUSE_REASON): Pause {
+export function createPause (user: string, reason = DEFAULT_REASON): Pause {
   return { user, reason, since: new Date().toISOString() }
 }
 

@@ -1,9 +1,10 @@
 /** Builds and decodes the transaction that reads all admission state at a single revision. */
 import type { KeyValue, Member, ReadOp, TxnReply } from '../../lib/etcd.ts'
-import type { ClusterView, LockValue, Pause, SettingsVersion } from '../rules/types.ts'
+import type { ClusterView, LockValue, Pause, SettingsVersion, StoredMaintenance } from '../rules/types.ts'
 import { CLEANUPS_PREFIX } from './cleanup.ts'
 import {
-  parseCleanup, parseJoiner, parseLockValue, parsePause, parseReplacement, parseReplica, parseSuccessor
+  parseCleanup, parseJoiner, parseLockValue, parseMaintenance, parsePause, parseReplacement, parseReplica,
+  parseSuccessor
 } from './codec.ts'
 import type { Decoder } from './codec.ts'
 import { LOCK_KEY, PENDING_OWNER_KEY } from './join-lock.ts'
@@ -11,7 +12,8 @@ import {
   BLOCKED_PREFIX, decodeBlockedJoiner, MAX_BLOCKED_JOINERS, REPLACEMENTS_PREFIX, SUCCESSORS_PREFIX
 } from './joiner-reports.ts'
 import { isUnleased } from './lease.ts'
-import { DEFAULT_PAUSE_REASON, PAUSE_KEY } from './pause.ts'
+import { MAINTENANCE_KEY, RESTART_LOCK_KEY } from './maintenance.ts'
+import { DEFAULT_REASON, PAUSE_KEY } from './pause.ts'
 import { decodeQueueEntry, QUEUE_PREFIX } from './queue.ts'
 import { decodeJoinRecord, mergeRecords, RECORDS_PREFIX, sortByModRevision } from './records.ts'
 import { REPLICAS_PREFIX } from './replicas.ts'
@@ -22,17 +24,18 @@ import { decodeSettings, resolveRecord, SETTINGS_READS } from './stored-settings
 type StoredState = Pick<
   ClusterView,
   | 'lock' | 'pendingOwner' | 'queue' | 'blockedJoiners' | 'replacements' | 'cleanups' | 'successors' | 'pause'
-  | 'rotation' | 'replicas' | 'settings' | 'settingsSource' | 'records' | 'unleasedKeys'
+  | 'maintenance' | 'restartingHost' | 'rotation' | 'replicas' | 'settings' | 'settingsSource' | 'records'
+  | 'obsoleteKeys'
 >
 
-/** Apart from the join lock, the keys under these prefixes are the ones that must expire with a lease. */
+/** Apart from the two locks, the keys under these prefixes are the ones that must expire with a lease. */
 const LEASED_PREFIXES = [
   QUEUE_PREFIX, BLOCKED_PREFIX, REPLACEMENTS_PREFIX, CLEANUPS_PREFIX, SUCCESSORS_PREFIX, REPLICAS_PREFIX
 ]
 
 // The join lock and the pause fail closed: they are in effect while their keys exist, even with malformed values.
 const MALFORMED_LOCK: LockValue = { node: 'an unknown joiner', peerAddress: '', replica: '?', since: '' }
-const MALFORMED_PAUSE: Pause = { user: 'an unknown client', reason: DEFAULT_PAUSE_REASON, since: '' }
+const MALFORMED_PAUSE: Pause = { user: 'an unknown client', reason: DEFAULT_REASON, since: '' }
 
 /** Returns the reads for `decodeState`. Join records are included only if they changed after `lastRevision`. */
 export function buildStateReads (lastRevision: bigint): ReadOp[] {
@@ -45,6 +48,8 @@ export function buildStateReads (lastRevision: bigint): ReadOp[] {
     { op: 'range', prefix: CLEANUPS_PREFIX },
     { op: 'range', prefix: SUCCESSORS_PREFIX },
     { op: 'get', key: PAUSE_KEY },
+    { op: 'get', key: MAINTENANCE_KEY },
+    { op: 'get', key: RESTART_LOCK_KEY },
     { op: 'range', prefix: ROTATION_PREFIX },
     { op: 'range', prefix: REPLICAS_PREFIX },
     ...SETTINGS_READS,
@@ -61,11 +66,14 @@ export function decodeState (
 ): StoredState {
   const [
     lock = [], pendingOwner = [], queue = [], blocked = [], replacements = [], cleanups = [], successors = [],
-    pause = [], rotation = [], replicas = [], settings = [], settingsOrigin = [], records = []
+    pause = [], turn = [], restartLock = [], rotation = [], replicas = [], settings = [], settingsOrigin = [],
+    records = []
   ] = reads.map(pairs => pairs.filter(pair => !lacksLease(pair)))
   const [lockValue = MALFORMED_LOCK] = decode(lock, ({ value }) => parseLockValue(value))
   const [pauseValue = MALFORMED_PAUSE] = decode(pause, ({ value }) => parsePause(value))
   const [settingsRecord] = decode(settings, () => decodeSettings([settings, settingsOrigin]))
+  const maintenance = decode(turn, decodeMaintenance).find(({ memberId }) => members.some(({ id }) => id === memberId))
+  const obsolete = [...reads.flat().filter(lacksLease), ...maintenance === undefined ? turn : []]
   return {
     lock: lock[0] && { value: lockValue, createRevision: lock[0].createRevision },
     pendingOwner: decode(pendingOwner, ({ value }) => parseJoiner(value))[0],
@@ -75,11 +83,13 @@ export function decodeState (
     cleanups: decode(cleanups, ({ value }) => parseCleanup(value)),
     successors: decode(successors, ({ value }) => parseSuccessor(value)?.memberId),
     pause: pause[0] && pauseValue,
+    maintenance,
+    restartingHost: restartLock[0]?.value,
     rotation: decode(rotation, decodeProgress).filter(({ memberId }) => members.some(({ id }) => id === memberId)),
     replicas: decode(replicas, ({ value }) => parseReplica(value)),
     ...resolveRecord(settingsRecord, cached.settings),
     records: mergeRecords(cached.records, decode(sortByModRevision(records), decodeJoinRecord), members),
-    unleasedKeys: reads.flat().filter(lacksLease).map(({ key, modRevision }) => ({ key, modRevision }))
+    obsoleteKeys: obsolete.map(({ key, modRevision }) => ({ key, modRevision }))
   }
 }
 
@@ -89,9 +99,15 @@ export function createEmptyState (): StoredState {
   return decodeState(reply, [], { records: new Map(), settings: undefined }, () => [])
 }
 
+function decodeMaintenance ({ value, modRevision }: KeyValue): StoredMaintenance | undefined {
+  const maintenance = parseMaintenance(value)
+  return maintenance && { ...maintenance, modRevision }
+}
+
 function lacksLease (pair: KeyValue): boolean {
   const { key } = pair
-  return isUnleased(pair) && (key === LOCK_KEY || LEASED_PREFIXES.some(prefix => key.startsWith(prefix)))
+  const isLock = key === LOCK_KEY || key === RESTART_LOCK_KEY
+  return isUnleased(pair) && (isLock || LEASED_PREFIXES.some(prefix => key.startsWith(prefix)))
 }
 
 /** Returns the lease of the server that registered last, from the reply to `buildStateReads`. */

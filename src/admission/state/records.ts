@@ -15,6 +15,8 @@ const MAX_FAILED_RECORDS_PER_TOKEN = 10
 const MAX_DELETES_PER_TXN = 100
 const MAX_UPDATE_ATTEMPTS = 5
 
+export type RemovalCause = Pick<JoinRecord, 'message' | 'removedBy'>
+
 /** Decodes a join record. Returns undefined if it is malformed or stored under another member's key. */
 export function decodeJoinRecord ({ key, value }: KeyValue): JoinRecord | undefined {
   const record = parseJoinRecord(value)
@@ -88,12 +90,27 @@ export async function updateRecord (
 
 /** Records the intent to evict a pending member, unless it is already recorded. See {@link updateRecord}. */
 export async function recordEviction (
-  deps: AdmissionDeps, member: Member, cause: Pick<JoinRecord, 'message' | 'removalRequested'>, guard?: Compare
+  deps: AdmissionDeps, member: Member, cause: RemovalCause & Pick<JoinRecord, 'removalRequested'>, guard?: Compare
 ): Promise<EtcdResult<JoinRecord | undefined>> {
   const now = deps.clock.date()
   return updateRecord(deps, member.id, record => {
     if (record?.evictingAt !== undefined) return undefined
     return { ...record ?? createAdoptedRecord(member, now), evictingAt: now, ...cause }
+  }, guard)
+}
+
+/**
+ * Records the removal of a voter. It may precede MemberRemove, after which the caller may have crashed, or have lost
+ * its only endpoint. A server withdraws the record if the voter turns out to be still there.
+ */
+export async function recordRemoval (
+  deps: AdmissionDeps, voter: Member, { message, removedBy }: RemovalCause, guard: Compare
+): Promise<EtcdResult<JoinRecord | undefined>> {
+  const now = deps.clock.date()
+  return updateRecord(deps, voter.id, record => {
+    // A server may have crashed before it recorded the promotion, which counts as a use of the token.
+    const promotion = record?.origin === 'request' ? { promotedAt: now } : {}
+    return { ...promotion, ...record ?? createAdoptedRecord(voter, now), removedAt: now, removedBy, message }
   }, guard)
 }
 
@@ -114,10 +131,10 @@ function findPrunable (records: readonly JoinRecord[], members: readonly Member[
   const memberIds = new Set(members.map(({ id }) => id))
   const failuresByToken = new Map<string | undefined, number>()
   let formerMemberCount = 0
-  return records.toReversed().filter(({ memberId, promotedAt, tokenId }) => {
+  return records.toReversed().filter(({ memberId, promotedAt, removedAt, tokenId }) => {
     // A current member needs its record, which holds the hash of its secret.
     if (memberIds.has(memberId)) return false
-    if (promotedAt === undefined) {
+    if (promotedAt === undefined && removedAt === undefined) {
       const failures = (failuresByToken.get(tokenId) ?? 0) + 1
       failuresByToken.set(tokenId, failures)
       if (failures > MAX_FAILED_RECORDS_PER_TOKEN) return true

@@ -11,6 +11,7 @@ import type { AdmissionStatus, JoinHistoryEntry, MembershipStatus, MemberSummary
 import { formatReplacementTime } from '../status/countdowns.ts'
 import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
+import { formatMaintenance } from '../status/maintenance.ts'
 import { reportAdmission, reportJoins, reportMembers } from '../status/report.ts'
 import type { ProtectionReport } from '../status/report.ts'
 import { renderMessage, renderSummary } from './banner.ts'
@@ -92,7 +93,7 @@ function renderMembers (view: ClusterView, { members }: MembershipStatus): strin
       formatDatabaseSize(member),
       member.raftLag === null || member.raftLag < 100 ? '' : `${member.raftLag} entries behind`
     ]
-    const { certificateExpiresAt: expiresAt } = member
+    const { certificateExpiresAt: expiresAt, maintenance } = member
     const isLeaderless = view.members.some(other => hexId(other.id) === member.id && reportsNoLeader(other))
     const health = member.health === 'reachable' && isLeaderless ? 'leaderless' : member.health
     return html`<li class="${health} ${member.role}">
@@ -100,6 +101,7 @@ function renderMembers (view: ClusterView, { members }: MembershipStatus): strin
   <div>
     <h3>!${renderText(member.name)}</h3>
     <p>${role}, ${HEALTH_LABELS[health]}${percent === undefined ? '' : `, ${percent}% caught up`}</p>
+    !${maintenance === undefined ? '' : html`<p>in maintenance !${renderText(formatMaintenance(maintenance))}</p>`}
     <p class="details">${details.filter(detail => detail !== '').join(' · ')}</p>
     !${expiresAt === null ? '' : html`<p class="details">certificate expires ${formatExpiry(expiresAt)}</p>`}
     <p class="details" title="member ID and peer URL">${member.id}<br>!${renderText(member.peerURLs.join(', '))}</p>
@@ -253,14 +255,15 @@ function splitIntoPhases ({ requestedAt, addedAt, startedAt, promotedAt, evicted
 }
 
 function formatOutcome (join: JoinHistoryEntry, isMember: boolean): string {
-  const { promotedAt, evictedAt, evictingAt, removedAt, message, origin } = join
+  const { promotedAt, evictedAt, evictingAt, removedAt, removedBy, message, origin } = join
   const suffix = origin === 'adopted' ? ' (added externally)' : ''
-  if (removedAt !== undefined) return `removed: ${message ?? 'unreachable'}`
+  const requester = removedBy === undefined ? '' : ` by ${removedBy}`
+  if (removedAt !== undefined) return `removed${requester}: ${message ?? 'unreachable'}`
   const departure = isMember ? '' : '; no longer a member'
   if (promotedAt !== undefined) return `promoted to voter${suffix}${departure}`
   const isEvicted = evictedAt !== undefined || evictingAt !== undefined
   if (!isEvicted) return isMember ? `in progress${suffix}` : `admitted${suffix}${departure}`
-  return message === undefined ? `evicted${suffix}` : `evicted: ${message}${suffix}`
+  return message === undefined ? `evicted${suffix}` : `evicted${requester}: ${message}${suffix}`
 }
 
 function renderServers ({ replicas }: AdmissionStatus): string {

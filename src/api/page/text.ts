@@ -19,9 +19,11 @@ const ISOLATE_MARKS = /[\u2068\u2069]/gu
  * sentence, a browser would otherwise swap two adjacent values, or the parts of one that has a Latin word in it.
  */
 export function isolateValues (view: ClusterView): ClusterView {
-  const { members, records, lock, queue, blockedJoiners, pause } = view
+  const { members, records, lock, queue, blockedJoiners, pause, maintenance } = view
   const isolateNode = <Entry extends { readonly node: string }>(entry: Entry): Entry =>
     ({ ...entry, node: isolate(entry.node) })
+  const isolateNote = <Entry extends { readonly user: string, readonly reason: string }>(entry: Entry): Entry =>
+    ({ ...entry, user: isolate(entry.user), reason: isolate(entry.reason) })
   return {
     ...view,
     members: members.map(member => ({ ...member, name: isolate(member.name) })),
@@ -29,7 +31,8 @@ export function isolateValues (view: ClusterView): ClusterView {
     lock: lock && { ...lock, value: isolateNode(lock.value) },
     queue: queue.map(isolateNode),
     blockedJoiners: blockedJoiners.map(isolateNode),
-    pause: pause && { ...pause, user: isolate(pause.user), reason: isolate(pause.reason) }
+    pause: pause && isolateNote(pause),
+    maintenance: maintenance && isolateNote(maintenance)
   }
 }
 

@@ -4,8 +4,8 @@ import type { FastifyError, FastifyReply, FastifyRequest } from 'fastify'
 import fp from 'fastify-plugin'
 import { describeOutage } from '../../admission/responses.ts'
 import type { JoinStatus, ViewSource } from '../../admission/responses.ts'
-import type { ClusterView, Refusal, Wait } from '../../admission/rules/types.ts'
-import { hexId, memberId } from '../../lib/etcd.ts'
+import type { ClusterView, ObservedMember, Refusal, Wait } from '../../admission/rules/types.ts'
+import { hexId, memberId, memberIdFromHex } from '../../lib/etcd.ts'
 import { REASONS } from '../../lib/reasons.ts'
 import type { Reason, ReasonCode } from '../../lib/reasons.ts'
 import { buildProblemDetails, formatProblemText } from '../schemas/problem.ts'
@@ -48,6 +48,13 @@ export class Problem extends Error {
 /** Sends the reason why an operation must wait or was refused, if there is one. */
 export function throwIfBlocked (blocker: Wait | Refusal | undefined): void {
   if (blocker !== undefined) throw new Problem(blocker.reason, blocker.detail)
+}
+
+/** Returns the member that a route's path names by its hexadecimal ID, or sends a 404. */
+export function requireMember (view: ClusterView, hex: string): ObservedMember {
+  const member = view.members.find(({ id }) => id === memberIdFromHex(hex))
+  if (member === undefined) throw new Problem('NotFound', `member ${hex} not found`)
+  return member
 }
 
 declare module 'fastify' {

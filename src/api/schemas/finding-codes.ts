@@ -10,16 +10,16 @@ export const FINDING_CODES = [
   'PeerHostUnresolvable', 'PeersDisconnected', 'RoleMismatch', 'DuplicateMemberName', 'ClockSkew',
   'CertificateExpiring', 'SingleVoter', 'EvenVoterCount', 'TooManyVoters', 'MixedEtcdVersions', 'DowngradeInProgress',
   'EtcdVersionUnsupported', 'EtcdVersionDefect', 'MemberMissing', 'ForeignData', 'SettingsLost', 'SettingDrift',
-  'SettingOverridden', 'AdmissionPaused', 'AdmissionBlocked', 'LearnerSlow', 'LearnerStuck', 'JoinerUnreachable',
-  'JoinerEvicted', 'JoinApiUnreachable', 'IssuerUnusable', 'CaMismatch', 'ControllerUnprotected',
-  'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored', 'AddressUnconfirmed', 'HostUnrecognized', 'QuorumUnknown',
-  'MemberSlow', 'MemberUnreachable', 'CpuStarved', 'DiskSlow', 'NetworkSlow', 'RequestsSlow', 'LeaderUnstable',
-  'K0sStartRefused', 'ServedAfterRestore', 'NoticeIgnored', 'TimeInFuture', 'MemberStalled', 'DataDiverged',
-  'CaExpiring', 'CaNotLoaded', 'InstallIncomplete', 'RestoreIncomplete', 'ClientUrlUnreachable', 'VotersShareNode',
-  'ExternalLearner', 'EndpointsDisagree', 'NoServer', 'ClientTermsDiffer', 'AccessFlagsDiffer', 'AccessFlagsUnknown',
-  'K0sStopped', 'K0sExiting', 'K0sJoining', 'K0sNotReady', 'K0sTokenIgnored', 'JoinerRefused',
-  'ClientCertificateExpiring', 'EtcdutlMissing', 'UnitFailed', 'VolumeNotWritable', 'UnsafePeerURL', 'ClustersShareUrl',
-  'CaRotating', 'ClientNotReissued', 'SyncStopped'
+  'SettingOverridden', 'AdmissionPaused', 'MemberInMaintenance', 'MaintenanceOverdue', 'MixedServerVersions',
+  'AdmissionBlocked', 'LearnerSlow', 'LearnerStuck', 'JoinerUnreachable', 'JoinerEvicted', 'JoinApiUnreachable',
+  'IssuerUnusable', 'CaMismatch', 'ControllerUnprotected', 'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored',
+  'AddressUnconfirmed', 'HostUnrecognized', 'QuorumUnknown', 'MemberSlow', 'MemberUnreachable', 'CpuStarved',
+  'DiskSlow', 'NetworkSlow', 'RequestsSlow', 'LeaderUnstable', 'K0sStartRefused', 'ServedAfterRestore', 'NoticeIgnored',
+  'TimeInFuture', 'MemberStalled', 'DataDiverged', 'CaExpiring', 'CaNotLoaded', 'InstallIncomplete',
+  'RestoreIncomplete', 'ClientUrlUnreachable', 'VotersShareNode', 'ExternalLearner', 'EndpointsDisagree', 'NoServer',
+  'ClientTermsDiffer', 'AccessFlagsDiffer', 'AccessFlagsUnknown', 'K0sStopped', 'K0sExiting', 'K0sJoining',
+  'K0sNotReady', 'K0sTokenIgnored', 'JoinerRefused', 'ClientCertificateExpiring', 'EtcdutlMissing', 'UnitFailed',
+  'VolumeNotWritable', 'UnsafePeerURL', 'ClustersShareUrl', 'CaRotating', 'ClientNotReissued', 'SyncStopped'
 ] as const
 
 export type FindingCode = typeof FINDING_CODES[number]

@@ -256,6 +256,24 @@ export const RemovalQuery = Type.Object({
   }))
 })
 
+/** Null represents a request without a body. */
+export const MaintenanceRequestBody = nullable(Type.Object({
+  reason: optional(Type.String({ maxLength: MAX_NOTE_LENGTH, description: 'The reason, shown in the status' })),
+  allowOutage: optional(Type.Boolean({
+    description: 'Accepts that a cluster of one or two voters has no quorum while the member is down'
+  }))
+}, { title: 'MaintenanceRequest', additionalProperties: false }))
+
+export const EndMaintenanceQuery = Type.Object({
+  force: optional(stringEnum(['true'], { description: 'Ends the maintenance although the member is down or behind' }))
+})
+
+export const MaintenanceStatus = Type.Object({ user: Text, reason: Text, since: Timestamp }, {
+  title: 'Maintenance',
+  description: 'A member\'s turn to be down'
+})
+export type MaintenanceStatus = Static<typeof MaintenanceStatus>
+
 export const MemberSummary = Type.Object({
   id: HexId,
   name: Text,
@@ -270,7 +288,8 @@ export const MemberSummary = Type.Object({
   dbSizeInUse: nullable(Type.Integer({ description: 'The part of `dbSize` that a defragmentation would keep' })),
   dbSizeQuota: nullable(Type.Integer({ description: 'The quota for `dbSize`. Null if it is unknown or disabled' })),
   raftLag: nullable(Type.Integer({ description: 'The number of log entries by which the member trails the leader' })),
-  certificateExpiresAt: nullable(Type.String({ description: 'When the peer certificate expires, in RFC 3339 format' }))
+  certificateExpiresAt: nullable(Type.String({ description: 'When the peer certificate expires, in RFC 3339 format' })),
+  maintenance: optional(MaintenanceStatus)
 }, { title: 'Member', description: 'A member and its health' })
 export type MemberSummary = Static<typeof MemberSummary>
 
@@ -278,7 +297,8 @@ export const MembershipStatus = Type.Object({
   members: readonlyArray(MemberSummary),
   quorum: Unsigned,
   failureTolerance: Type.Integer({
-    description: 'The number of voters that can fail without loss of quorum. Negative if too few are ready'
+    description: 'The number of voters that can fail without loss of quorum. Negative if too few are ready. A voter ' +
+      'in maintenance counts as failed'
   }),
   quorumState: stringEnum(QUORUM_STATES, {
     description: '`isolated`: the voters that respond have no leader, and the others may be serving. ' +
@@ -426,17 +446,18 @@ export const JoinHistoryEntry = Type.Object({
   promotedAt: optional(Timestamp),
   evictingAt: optional(Timestamp),
   evictedAt: optional(Timestamp),
-  removedAt: optional(Type.String({ description: 'When dead-member cleanup removed the voter, in RFC 3339 format' })),
+  removedAt: optional(Type.String({ description: 'When the voter was removed, in RFC 3339 format' })),
+  removedBy: optional(Type.String({ description: 'Who asked for the removal. Absent if a server decided on it' })),
   dataLossReported: optional(Type.Boolean()),
   removalRequested: optional(Type.Boolean()),
-  message: optional(Text),
+  message: optional(Type.String({ description: 'The cause of the removal or eviction' })),
   durationMs: optional(Type.Number())
 }, { title: 'JoinRecord' })
 export type JoinHistoryEntry = Static<typeof JoinHistoryEntry>
 
 export const JoinHistory = Type.Object({
   joins: readonlyArray(JoinHistoryEntry, { description: 'The join records, newest first' })
-}, { title: 'JoinHistory', description: 'The past joins' })
+}, { title: 'JoinHistory', description: 'The past joins and removals' })
 export type JoinHistory = Static<typeof JoinHistory>
 
 // Tokens

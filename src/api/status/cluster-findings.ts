@@ -12,6 +12,7 @@ import { diagnoseMemberDescriptors } from './descriptors.ts'
 import { createFinding } from './findings.ts'
 import type { Finding } from './findings.ts'
 import { diagnoseJoins } from './join-findings.ts'
+import { diagnoseMaintenance } from './maintenance.ts'
 import { describeRotation } from './rotation.ts'
 import { diagnoseSlowdown } from './slowdown-findings.ts'
 import { listPublishedSlowdowns } from './slowdowns.ts'
@@ -36,6 +37,7 @@ export function collectFindings (
   // The voters come first, because most other remedies refuse to run while one is missing.
   const findings = [...diagnoseVoters(view, policy, nowMs, adviseOnAbsence), ...diagnoseAlarms(view)]
   findings.push(
+    ...diagnoseMaintenance(view, nowMs),
     ...diagnoseDatabases(view),
     ...diagnoseMemberDescriptors(view),
     ...diagnoseEtcdVersion(view),
@@ -44,6 +46,7 @@ export function collectFindings (
     ...diagnosePeerConnections(view),
     ...diagnoseJoins(view, policy, nowMs),
     ...view.rotation.length > 0 ? [diagnoseRotation(view)] : diagnoseCaMismatch(view),
+    ...diagnoseServerVersions(view),
     ...diagnoseMemberCertificates(view, nowMs)
   )
   if (view.pause !== undefined) {
@@ -102,6 +105,18 @@ export function diagnoseMissingServer (view: ClusterView): Finding[] {
 function diagnoseRotation (view: ClusterView): Finding {
   const { message, remediation } = describeRotation(view)
   return createFinding('CaRotating', message, remediation)
+}
+
+function diagnoseServerVersions ({ replicas }: ClusterView): Finding[] {
+  const versions = [...new Set(replicas.map(({ version }) => version))].sort()
+  if (versions.length < 2) return []
+  const groups = versions.map(version => {
+    const servers = replicas.filter(replica => replica.version === version)
+      .map(({ address, host }) => host === undefined ? address : `${address} (${host})`)
+    return `${version} at ${servers.join(', ')}`
+  })
+  const message = `The servers run different versions of Lockkeeper: ${groups.join('; ')}.`
+  return [createFinding('MixedServerVersions', message)]
 }
 
 function diagnoseCaMismatch ({ replicas }: ClusterView): Finding[] {

@@ -189,6 +189,19 @@ export const FINDINGS = {
     meaning: 'Admission is paused.',
     remediation: REASONS.Paused.remediation
   },
+  MemberInMaintenance: {
+    severity: 'warning',
+    meaning: 'A member is down during its [maintenance](runbooks.md#patch-or-reboot-the-hosts).'
+  },
+  MaintenanceOverdue: {
+    severity: 'warning',
+    meaning: 'A member has been in [maintenance](runbooks.md#patch-or-reboot-the-hosts) for over an hour.'
+  },
+  MixedServerVersions: {
+    severity: 'warning',
+    meaning: 'The servers run different versions of Lockkeeper.',
+    remediation: 'Upgrade the servers that run the older version.'
+  },
   AdmissionBlocked: { severity: 'warning', meaning: 'The cluster is full, or is being defragmented.' },
   LearnerSlow: {
     severity: 'warning',

@@ -5,7 +5,7 @@ import { JOIN_STEPS } from '../../admission/ports.ts'
 import type { JoinStep } from '../../admission/ports.ts'
 import type { ViewSource } from '../../admission/responses.ts'
 import { countWaiting } from '../../admission/rules/queue-order.ts'
-import { displayName, lacksQuorum } from '../../admission/rules/quorum.ts'
+import { displayName, isInMaintenance, lacksQuorum } from '../../admission/rules/quorum.ts'
 import { ALARMS, HEALTH_STATES } from '../../admission/rules/types.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
 import { ETCD_CALL_CHANNEL } from '../../etcd/client/endpoint.ts'
@@ -210,7 +210,7 @@ export function registerClusterMetrics (registry: Registry, views: Pick<ViewSour
     register(name, help, [], (metric, view) => { metric.set(read(view)) })
   }
   gauge('lockkeeper_failure_tolerance',
-    'Number of voters that can fail without loss of quorum; negative if too few are ready',
+    'Number of voters that can fail without loss of quorum; negative if too few are ready and out of maintenance',
     view => reportMembers(view).failureTolerance)
   gauge('lockkeeper_no_quorum',
     '1 if too many voters are down or report no leader, otherwise 0; a timeout does not count',
@@ -226,7 +226,26 @@ export function registerClusterMetrics (registry: Registry, views: Pick<ViewSour
   register('lockkeeper_etcd_alarm', '1 if the etcd alarm is active, otherwise 0', ['alarm'], (metric, view) => {
     for (const alarm of ALARMS) metric.set({ alarm }, view.alarms.includes(alarm) ? 1 : 0)
   })
+  register('lockkeeper_members_in_maintenance', 'The part of `lockkeeper_members` that is in maintenance, if any',
+    ['role', 'health'], (metric, view) => {
+      for (const { role, health, maintenance } of reportMembers(view).members) {
+        if (maintenance !== undefined) metric.set({ role, health }, 1)
+      }
+    })
+  register('lockkeeper_maintenance_start_timestamp_seconds', 'Time the current maintenance began, if there is one',
+    ['member', 'user', 'reason'], fillFromMaintenance)
+  register('lockkeeper_server_info', 'Always 1, for each running server and its version of Lockkeeper',
+    ['address', 'host', 'version'], (metric, { replicas }) => {
+      for (const { address, host = '', version } of replicas) metric.set({ address, host, version }, 1)
+    })
   for (const { name, help, read } of MEMBER_GAUGES) register(name, help, ['member'], fillFromMembers(read))
+}
+
+function fillFromMaintenance (metric: Gauge, view: ClusterView): void {
+  const member = view.members.find(candidate => isInMaintenance(view, candidate))
+  if (member === undefined || view.maintenance === undefined) return
+  const { user, reason, since } = view.maintenance
+  metric.set({ member: displayName(view, member), user, reason }, toUnixSeconds(since))
 }
 
 function fillFromMembers (read: MemberGauge['read']): GaugeFiller {

@@ -7,10 +7,11 @@ import {
   voters
 } from '../../admission/rules/quorum.ts'
 import { describesJoin } from '../../admission/rules/types.ts'
-import type { ClusterView, LockValue, ObservedMember, QueueEntry, Wait } from '../../admission/rules/types.ts'
+import type {
+  ClusterView, JoinRecord, LockValue, ObservedMember, QueueEntry, Wait
+} from '../../admission/rules/types.ts'
 import { admissionBlocker } from '../../admission/rules/verdict.ts'
 import { hexId, isStarted } from '../../lib/etcd.ts'
-import type { MemberId } from '../../lib/etcd.ts'
 import { QUEUED_RETRY_AFTER_SECONDS, REASONS } from '../../lib/reasons.ts'
 import { formatSize } from '../../lib/size.ts'
 import type {
@@ -19,6 +20,7 @@ import type {
 import { collectFindings } from './cluster-findings.ts'
 import { reportCleanups, reportReplacements } from './countdowns.ts'
 import type { Finding } from './findings.ts'
+import { reportMaintenance } from './maintenance.ts'
 import { formatSlowdown } from './slowdown-findings.ts'
 import { listPublishedSlowdowns } from './slowdowns.ts'
 import type { AbsenceAdvisor } from './voter-findings.ts'
@@ -53,7 +55,8 @@ export function reportMember (view: ClusterView, member: ObservedMember): Member
     raftLag: status === undefined || leader === undefined
       ? null
       : Math.max(0, Number(leader.raftIndex - status.raftAppliedIndex)),
-    certificateExpiresAt: certificate === undefined ? null : new Date(certificate.notAfterMs).toISOString()
+    certificateExpiresAt: certificate === undefined ? null : new Date(certificate.notAfterMs).toISOString(),
+    ...view.maintenance?.memberId === member.id && { maintenance: reportMaintenance(view.maintenance) }
   }
 }
 
@@ -78,9 +81,12 @@ export function formatFailureTolerance (status: MembershipStatus): string {
     case 'lost': return `No quorum: ${required}, etcd cannot accept writes from here`
     case 'isolated': return `No quorum within reach of this host: ${required}; the unreachable ones may be serving`
     case 'unknown': return `${voterCount}, quorum unknown: etcd timed out, and may still be serving`
-    case 'confirmed': return status.failureTolerance < 0
-      ? `${voterCount} with quorum, but too few respond to this host: ${required}`
-      : `${voterCount}, failure tolerance: ${status.failureTolerance}`
+    case 'confirmed': {
+      if (status.failureTolerance >= 0) return `${voterCount}, failure tolerance: ${status.failureTolerance}`
+      const hasMaintenance = status.members.some(({ maintenance }) => maintenance !== undefined)
+      const problem = hasMaintenance ? 'too few are ready and out of maintenance' : 'too few respond to this host'
+      return `${voterCount} with quorum, but ${problem}: ${required}`
+    }
   }
 }
 
@@ -166,17 +172,20 @@ function findLikelyCause (view: ClusterView, pending: ObservedMember): string | 
   return cause && formatSlowdown(view, cause)
 }
 
-/** Returns the records of past and pending joins, newest first, without their secret hashes. */
+/** Returns the records of joins and removals, newest first, without their secret hashes. */
 export function reportJoins (view: ClusterView): JoinHistory {
-  const isMember = (id: MemberId): boolean => view.members.some(member => member.id === id)
+  const isRemovalPending = ({ memberId, removedAt }: JoinRecord): boolean =>
+    removedAt !== undefined && view.members.some(({ id }) => id === memberId)
   const pendingIds = new Set(pendingMembers(view).map(({ id }) => id))
-  const records = [...view.records.values()].filter(record => describesJoin(record) || pendingIds.has(record.memberId))
+  const withdrawnRemoval = { removedAt: undefined, removedBy: undefined, message: undefined }
+  const records = [...view.records.values()]
+    .map(record => isRemovalPending(record) ? { ...record, ...withdrawnRemoval } : record)
+    .filter(record => describesJoin(record) || record.removedAt !== undefined || pendingIds.has(record.memberId))
   return {
     joins: records.reverse().map(({ memberId, replaces, ...record }) => ({
       memberId: hexId(memberId),
       ...replaces === undefined ? {} : { replaces: hexId(replaces) },
       ...record,
-      ...record.removedAt !== undefined && isMember(memberId) ? { removedAt: undefined, message: undefined } : {},
       secretHash: undefined
     }))
   }

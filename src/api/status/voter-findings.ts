@@ -2,8 +2,8 @@
 import { explainForeignPeer, explainOtherService, foreignPeerRemediation } from '../../admission/rules/diagnosis.ts'
 import type { Policy } from '../../admission/rules/policy.ts'
 import {
-  areDisconnected, assessQuorum, CONNECT_GRACE_MS, formatMember, lacksQuorum, missingVoters, quorum, reportsNoLeader,
-  voters
+  areDisconnected, assessQuorum, CONNECT_GRACE_MS, formatMember, isInMaintenance, lacksQuorum, missingVoters, quorum,
+  reportsNoLeader, voters
 } from '../../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember, PeerPortState } from '../../admission/rules/types.ts'
 import { admissionBlocker } from '../../admission/rules/verdict.ts'
@@ -38,9 +38,10 @@ export type AbsenceAdvisor = (view: ClusterView, voter: ObservedMember) => strin
 export function diagnoseVoters (
   view: ClusterView, policy: Policy, nowMs: number, adviseOnAbsence: AbsenceAdvisor | undefined
 ): Finding[] {
+  const missing = missingVoters(view).filter(voter => !isInMaintenance(view, voter))
   return [
     ...diagnoseQuorum(view),
-    ...missingVoters(view).map(voter => diagnoseMissingVoter(view, voter, policy, nowMs, adviseOnAbsence)),
+    ...missing.map(voter => diagnoseMissingVoter(view, voter, policy, nowMs, adviseOnAbsence)),
     ...diagnoseSoleVoter(view),
     ...diagnoseLateResponses(view)
   ]

@@ -11,6 +11,7 @@ import { createEtcdHttpClient, trustedPayload } from '../../etcd/probe/http-clie
 import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { hexId, memberId, primaryPeerUrl } from '../../lib/etcd.ts'
 import { poll } from '../../lib/poll.ts'
+import { describeInvoker } from '../../lib/privileges.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { describeRemovedUrls, listExclusiveUrls } from '../../member/certificates/endpoints.ts'
 import { RETRY_REMOVAL_HINT } from '../../member/leave/leave.ts'
@@ -74,7 +75,12 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   await confirm(`Remove ${label}${member.alive ? ', which is still running' : ''}?`, yes === true)
   const context = { ...cluster, replicaId: 'command line' }
   const options = {
-    timeoutMs: timeout, confirmsOutage: true, awaitsSync: true, onWait: printWait, onUnsynced: printWarning
+    user: describeInvoker(),
+    timeoutMs: timeout,
+    confirmsOutage: true,
+    awaitsSync: true,
+    onWait: printWait,
+    onUnsynced: printWarning
   }
   const blocker = await removeMember(context, member.id, 'requested by an operator', options)
   if (blocker?.kind === 'refuse') throw new RefusedError(blocker.detail, { code: blocker.reason })

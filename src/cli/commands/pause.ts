@@ -1,11 +1,10 @@
-import { hostname } from 'node:os'
 import type { Command } from 'commander'
 import type { Pause } from '../../admission/rules/types.ts'
-import { createPause, DEFAULT_PAUSE_REASON, setPause } from '../../admission/state/pause.ts'
+import { createPause, DEFAULT_REASON, setPause } from '../../admission/state/pause.ts'
 import { clusterOptions } from '../../config/options.ts'
 import { note } from '../../config/parse.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
-import { invokingUserName } from '../../lib/privileges.ts'
+import { describeInvoker } from '../../lib/privileges.ts'
 import { withClusterAccess, withLongTimeouts } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
 import { confirm } from '../confirm.ts'
@@ -19,11 +18,11 @@ export function pauseCommand (): Command {
     .description('Pauses admission on all servers until you run `lockkeeper resume`, for example during an ' +
       'upgrade or a backup. A join that is already in progress completes; all other joiners wait. ' +
       'Dead-member cleanup is suspended too.')
-    .option('--reason <text>', 'reason to show to waiting joiners', note, DEFAULT_PAUSE_REASON)
+    .option('--reason <text>', 'reason to show to waiting joiners', note, DEFAULT_REASON)
     .option('-y, --yes', 'skip the confirmation prompt')
     .action(async (flags: TargetedFlags & { readonly reason: string, readonly yes?: true }) => {
       await confirm('Pause admission of new members?', flags.yes === true)
-      await savePause(flags, createPause(`${invokingUserName()}@${hostname()}`, flags.reason))
+      await savePause(flags, createPause(describeInvoker(), flags.reason))
       process.stdout.write('admission paused; run `lockkeeper resume` to admit members again\n')
     })
   return withOptions(command, clusterOptions())

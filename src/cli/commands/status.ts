@@ -10,6 +10,7 @@ import { diagnoseMissingServer } from '../../api/status/cluster-findings.ts'
 import { formatReplacementTime } from '../../api/status/countdowns.ts'
 import { groupByRemediation } from '../../api/status/findings.ts'
 import type { Finding } from '../../api/status/findings.ts'
+import { formatMaintenance } from '../../api/status/maintenance.ts'
 import { formatFailureTolerance, reportAdmission, reportMembers } from '../../api/status/report.ts'
 import { readReport } from '../../cluster/bootstrap/election/report.ts'
 import { clusterOptions } from '../../config/options.ts'
@@ -181,6 +182,9 @@ function formatStatus ({ admission, ...membership }: StatusReport): string {
   const { lock, queue, findings, protection } = admission
   const lines = [formatFailureTolerance(membership), '', formatMemberTable(membership.members)]
   if (protection !== undefined) lines.push(formatProtection(protection))
+  for (const { name, maintenance } of membership.members) {
+    if (maintenance !== undefined) lines.push(`In maintenance: ${name}, ${formatMaintenance(maintenance)}`)
+  }
   if (lock !== null) {
     lines.push(`Joining: ${lock.node} (${lock.peerAddress})${lock.message === null ? '' : `; ${lock.message}`}`)
   }

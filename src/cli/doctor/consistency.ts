@@ -1,4 +1,4 @@
-import { readyVoters } from '../../admission/rules/quorum.ts'
+import { ignoreMaintenance, readyVoters } from '../../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
 import { createFinding } from '../../api/status/findings.ts'
 import type { Finding } from '../../api/status/findings.ts'
@@ -18,7 +18,7 @@ const MAX_CHEAP_HASH_BYTES = 25e6
 export async function checkConsistency (
   { peerCredentials, node, isComparisonRequested = false }: DoctorContext, view: ClusterView
 ): Promise<Finding[]> {
-  const members = readyVoters(view)
+  const members = readyVoters(ignoreMaintenance(view))
   if (view.stale || members.length < 2) return []
   const blocker = isComparisonRequested ? undefined : findComparisonBlocker(members)
   if (blocker !== undefined) {

@@ -5,7 +5,7 @@ import {
 } from '../../admission/rules/quorum.ts'
 import { mustWait } from '../../admission/rules/types.ts'
 import type { ClusterView, Wait } from '../../admission/rules/types.ts'
-import { checkDefragInProgress } from '../../admission/rules/verdict.ts'
+import { checkLockedOperation } from '../../admission/rules/verdict.ts'
 
 /**
  * Returns the join, removal or defragmentation that must finish before the caller may take the join lock, if any.
@@ -14,7 +14,7 @@ import { checkDefragInProgress } from '../../admission/rules/verdict.ts'
  * holds the lock all that time, so waiting for it would deadlock.
  */
 export function findCompetingOperation (view: ClusterView): Wait | undefined {
-  const defrag = checkDefragInProgress(view)
+  const defrag = checkLockedOperation(view)
   if (defrag !== undefined) return defrag
   const learner = pendingMembers(view).find(({ isLearner }) => isLearner)
   if (learner === undefined) {

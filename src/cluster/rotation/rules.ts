@@ -81,7 +81,7 @@ export function decideStart ({ members, rivalIds: [rivalId], alarms: [alarm] }: 
   if (alarm !== undefined) return refuse(`etcd has an active ${alarm} alarm`, 'Run `lockkeeper doctor`')
   const down = members.filter(({ isReadyVoter }) => !isReadyVoter)
   if (down.length > 0) {
-    return refuse(`these members are down, behind or still joining: ${formatMembers(down)}`,
+    return refuse(`these members are down, behind, in maintenance or still joining: ${formatMembers(down)}`,
       'Start them or let them join, or replace them. `lockkeeper status` has the details')
   }
   const unmanaged = members.filter(({ readiness }) => readiness === 'unmanaged')

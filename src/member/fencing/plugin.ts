@@ -4,7 +4,7 @@ import type { FastifyPluginAsync } from 'fastify'
 import fp from 'fastify-plugin'
 import { Gauge } from 'prom-client'
 import type { Registry } from 'prom-client'
-import { missingVoters } from '../../admission/rules/quorum.ts'
+import { ignoreMaintenance, missingVoters } from '../../admission/rules/quorum.ts'
 import { Problem } from '../../api/plugins/problems.ts'
 import { PEER_LIMIT } from '../../api/plugins/rate-limit.ts'
 import { NoContent } from '../../api/schemas/schemas.ts'
@@ -38,7 +38,8 @@ export function createFencingPlugin (
       logger,
       areAllVotersAlive () {
         const view = views.latest()
-        return view !== undefined && views.outage() === undefined && missingVoters(view).length === 0
+        if (view === undefined || views.outage() !== undefined) return false
+        return missingVoters(ignoreMaintenance(view)).length === 0
       },
       readEtcdUptimeMs: async () => await readHolderUptimeMs(memberDir.findEtcdDir()) ?? 0,
       isRestoreRunning: async () => isRestoreRunning(memberDir)

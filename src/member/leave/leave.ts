@@ -11,6 +11,7 @@ import { memberIdFromHex } from '../../lib/etcd.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { poll } from '../../lib/poll.ts'
+import { describeInvoker } from '../../lib/privileges.ts'
 import { skipRepeats } from '../../lib/progress.ts'
 import { ApiConnectionError, deleteOwnVoter, describeResponse } from '../api/client.ts'
 import type { ApiResponse } from '../api/client.ts'
@@ -105,7 +106,7 @@ async function leaveThroughEtcd (
       const advertisedUrls = view?.members.find(({ id }) => id === memberId)?.clientUrls ?? []
       const policy = { ...DEFAULT_POLICY, lockTtlMs: LOCK_TTL_MS }
       const context = { deps, views, policy: () => policy, replicaId: 'leave' }
-      const options = { ...waitOptions, confirmsOutage: true, awaitsSync: true }
+      const options = { ...waitOptions, user: describeInvoker(), confirmsOutage: true, awaitsSync: true }
       const failure = await removeMember(context, memberId, 'the member is leaving the cluster', options)
       return { failure, advertisedUrls }
     } finally {

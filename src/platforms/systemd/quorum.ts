@@ -2,15 +2,18 @@
 import { hostname } from 'node:os'
 import { isDeepStrictEqual } from 'node:util'
 import { readConfirmedView } from '../../admission/confirm.ts'
+import { findHostMember } from '../../admission/find-member.ts'
 import type { AdmissionDeps } from '../../admission/ports.ts'
 import { proveBeforeStop } from '../../admission/proof.ts'
 import { describeOutage } from '../../admission/responses.ts'
 import {
-  explainStaleView, formatMember, largestConnectedGroup, missingVoters, quorum, readyVoters, voters
+  describeMaintenance, explainStaleView, formatMember, ignoreMaintenance, isInMaintenance, keepsQuorumWithout,
+  missingVoters, quorum, readyVoters, voters
 } from '../../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
 import { createLeasedKey } from '../../admission/state/lease.ts'
 import type { LeasedKey } from '../../admission/state/lease.ts'
+import { RESTART_LOCK_KEY } from '../../admission/state/maintenance.ts'
 import { startViewCache } from '../../admission/view.ts'
 import type { PlanContext } from '../../cluster/plan/context.ts'
 import type { QuorumRisk, RestartGuard } from '../../cluster/plan/plan.ts'
@@ -22,7 +25,6 @@ import { hostAddresses, urlHost } from '../../lib/net.ts'
 import type { Result } from '../../lib/result.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 
-const RESTART_LOCK_KEY = 'restart-lock'
 /** The holder cannot renew its lease while its etcd is down, so the TTL must outlast a restart. */
 const RESTART_LOCK_TTL_MS = 120_000
 /** Outlasts the election, or in a two-voter cluster the outage, that another host's restart may cause. */
@@ -39,6 +41,13 @@ interface RestartLock {
   readonly hasWaited?: boolean
 }
 
+interface Turn {
+  /** The view by which to assess the restart. */
+  readonly view: ClusterView
+  /** Describes the maintenance that has to end first, if any. */
+  readonly awaited?: string | undefined
+}
+
 /** Returns a view of the cluster, which is stale without quorum. Fails if etcd is unreachable or denies access. */
 export async function readCluster (deps: AdmissionDeps): Promise<Result<{ view: ClusterView }>> {
   const views = startViewCache(deps)
@@ -51,21 +60,29 @@ export async function readCluster (deps: AdmissionDeps): Promise<Result<{ view: 
 }
 
 /** Returns a view like {@link readCluster}. Under the lock, only the voters that prove their progress are ready. */
-async function readProvenCluster (deps: AdmissionDeps, { lease }: RestartLock): Promise<Result<{ view: ClusterView }>> {
+async function readProvenCluster (deps: AdmissionDeps, { lease }: RestartLock): Promise<Result<Turn>> {
   const cluster = await readCluster(deps)
-  if (lease === undefined || !cluster.ok || cluster.view.stale) return cluster
-  const proof = await proveBeforeStop(deps, { view: cluster.view, lock: lease }, toleratesRestart)
+  if (!cluster.ok) return cluster
+  const local = cluster.view.maintenance && await findHostMember(cluster.view)
+  const turn = decideTurn(cluster.view, local)
+  if (lease === undefined || turn.view.stale || turn.awaited !== undefined) return { ok: true, ...turn }
+  const proof = await proveBeforeStop(deps, { view: turn.view, lock: lease }, toleratesRestart)
   return proof.ok ? { ok: true, view: proof.value } : { ok: false, message: proof.failure.message }
+}
+
+/**
+ * Decides what a maintenance means for the restart of the local member. The member in maintenance may be restarted as
+ * before. Another has to wait if the quorum needs it, but not if it is broken already, since the restart may repair it.
+ * @param local undefined if it is not known
+ */
+export function decideTurn (view: ClusterView, local: ObservedMember | undefined): Turn {
+  if (local !== undefined && isInMaintenance(view, local)) return { view: ignoreMaintenance(view) }
+  const isNeeded = !toleratesRestart(view) && local?.ready !== false
+  return { view, awaited: isNeeded ? describeMaintenance(view) : undefined }
 }
 
 function toleratesRestart (view: ClusterView): boolean {
   return readyVoters(view).length > quorum(voters(view).length)
-}
-
-/** Reports whether the other voters are connected well enough to elect a leader. */
-function canElectWithout (view: ClusterView, stopped: ObservedMember): boolean {
-  const others = readyVoters(view).filter(({ id }) => id !== stopped.id)
-  return largestConnectedGroup(others).length >= quorum(voters(view).length)
 }
 
 /** Returns the members that may be the local one. A peer URL with a name or behind NAT does not identify its host. */
@@ -117,12 +134,13 @@ async function clearStaleLock ({ store }: AdmissionDeps, holder: string): Promis
  * other hosts may be restarting too, so `--yes` suffices only if etcd itself reports that it needs repair.
  */
 export function assessRestart (
-  cluster: Result<{ view: ClusterView }>, { failure, hasWaited = false }: RestartLock = {},
+  cluster: Result<Turn>, { failure, hasWaited = false }: RestartLock = {},
   localAddresses: readonly string[] = []
 ): QuorumRisk | undefined {
   if (failure?.kind === 'learner-endpoint') return undefined
   if (!cluster.ok) return refuse(`cannot check the other voters: ${cluster.message}`)
-  const { view } = cluster
+  const { view, awaited } = cluster
+  if (awaited !== undefined) return { message: `${ACTION}, and would wait while ${awaited}`, requiresConsent: true }
   const missing = missingVoters(view).map(formatMember).join(', ')
   const voterCount = voters(view).length
   const keepsQuorum = toleratesRestart(view)
@@ -142,7 +160,7 @@ export function assessRestart (
     return { message: `${message}, because it has ${size}`, requiresConsent: false }
   }
   // An address does not prove which member is local, so the operator still has to confirm.
-  const dispensable = listLocalCandidates(view, localAddresses).filter(member => canElectWithout(view, member))
+  const dispensable = listLocalCandidates(view, localAddresses).filter(member => keepsQuorumWithout(view, member))
   const exception = dispensable.length === 0
     ? ''
     : `, unless that member is ${dispensable.map(formatMember).join(' or ')}`
@@ -153,7 +171,7 @@ export function assessRestart (
 }
 
 function assessConnections (view: ClusterView, localAddresses: readonly string[]): QuorumRisk | undefined {
-  const needed = listLocalCandidates(view, localAddresses).find(member => !canElectWithout(view, member))
+  const needed = listLocalCandidates(view, localAddresses).find(member => !keepsQuorumWithout(view, member))
   if (needed === undefined) return undefined
   const message = `${ACTION}. The cluster loses quorum while ${formatMember(needed)} restarts, because the other ` +
     'voters are not connected to each other. To avoid that, first follow the advice of `lockkeeper doctor`'
@@ -196,15 +214,35 @@ async function releaseAtNewEndpoint (
   await withEtcd(current, async connection => clearStaleLock(toAdmissionDeps(connection), describeThisHost()))
 }
 
-/** Assesses a restart, and calls `apply` with its risk. Holds the restart lock throughout, except in a dry run. */
+/**
+ * Waits for this host's turn, assesses a restart, and calls `apply` with its risk. Holds the restart lock throughout,
+ * except in a dry run.
+ */
 export async function withRestartLock (
   deps: AdmissionDeps, options: PlanContext & { readonly dryRun: boolean },
   apply: (risk: QuorumRisk | undefined) => Promise<void>, holder = describeThisHost()
 ): Promise<void> {
-  const lock = options.dryRun ? {} : await acquireRestartLock(deps, holder, options)
-  try {
-    await apply(assessRestart(await readProvenCluster(deps, lock), lock, hostAddresses()))
-  } finally {
-    await lock.lease?.release()
+  for (;;) {
+    const lock = options.dryRun ? {} : await acquireRestartLock(deps, holder, options)
+    try {
+      const cluster = await readProvenCluster(deps, lock)
+      const mustWait = lock.lease !== undefined && cluster.ok && cluster.awaited !== undefined
+      if (!mustWait) {
+        await apply(assessRestart(cluster, lock, hostAddresses()))
+        return
+      }
+    } finally {
+      await lock.lease?.release()
+    }
+    // Wait without the lock, because the host in maintenance may need it for a restart of its own.
+    await awaitMaintenance(deps, options)
   }
+}
+
+async function awaitMaintenance (deps: AdmissionDeps, context: PlanContext): Promise<void> {
+  await waitUntil<object>(async () => {
+    const cluster = await readProvenCluster(deps, {})
+    const awaited = cluster.ok ? cluster.awaited : undefined
+    return awaited === undefined ? { ok: true } : { ok: false, message: `waiting while ${awaited}` }
+  }, context)
 }

@@ -55,7 +55,8 @@ async function remove (admission: AdmissionService, member: unknown, logger: Fas
   const nameOrId = new OptionReader({ member }, ['member']).required('member', asText)
   const { id } = findMember(await readView(admission), nameOrId)
   // The application may power off the host next.
-  const options = { awaitsSync: true, onUnsynced: (message: string) => { logger.warn(message) } }
+  const onUnsynced = (message: string): void => { logger.warn(message) }
+  const options = { user: `application@${hostname()}`, awaitsSync: true, onUnsynced }
   const blocker = await admission.removeMember(id, 'requested by the application', REMOVAL_TIMEOUT_MS, options)
   if (blocker?.kind === 'refuse') throw new LockkeeperError(blocker.detail, { code: blocker.reason })
   throwIfBlocked(blocker)

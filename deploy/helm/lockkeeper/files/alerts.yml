@@ -30,7 +30,10 @@ groups:
           runbook: docs/runbooks.md#a-server-is-down
 
       - alert: LockkeeperNoFailureTolerance
-        expr: min by (job) (lockkeeper_failure_tolerance) < 1 and max by (job) (sum by (job, instance) (lockkeeper_members{role="voter"})) > 2
+        # A voter in maintenance lowers the tolerance on purpose.
+        expr: >-
+          min by (job) (lockkeeper_failure_tolerance + on (job, instance) lockkeeper_members_in_maintenance{role="voter"} or on (job, instance) lockkeeper_failure_tolerance) < 1
+          and max by (job) (sum by (job, instance) (lockkeeper_members{role="voter"})) > 2
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -39,13 +42,26 @@ groups:
           runbook: docs/runbooks.md#down-slow-or-unreachable
 
       - alert: LockkeeperMemberDown
-        expr: max by (job) (sum by (job, instance) (lockkeeper_members{role="voter", health=~"down|unreachable"})) > 0
+        # A voter in maintenance is expected to be down.
+        expr: >-
+          max by (job) (sum by (job, instance) (
+            lockkeeper_members{role="voter", health=~"down|unreachable"} - lockkeeper_members_in_maintenance
+            or lockkeeper_members{role="voter", health=~"down|unreachable"}
+          )) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} voters are down or unreachable"
           description: "Run `lockkeeper status` to identify them. etcd up to 3.5.29 and 3.6.10 rejects new members while a voter is down."
           runbook: docs/runbooks.md#down-slow-or-unreachable
+
+      - alert: LockkeeperMaintenanceOverdue
+        expr: time() - min by (job, member, user, reason) (lockkeeper_maintenance_start_timestamp_seconds) > 3600
+        labels: { severity: warning }
+        annotations:
+          summary: Member {{ $labels.member }} has been in maintenance for {{ $value | humanizeDuration }}
+          description: "{{ $labels.user }} began it ({{ $labels.reason }}). No other host gets a turn, and the member does not count toward the failure tolerance. Run `lockkeeper status`, which prints the command that ends it."
+          runbook: docs/runbooks.md#patch-or-reboot-the-hosts
 
       - alert: LockkeeperMemberSlow
         # An overloaded member misses only some of the probes.

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { createLeasedKey, deleteUnleasedKeys } from '../../../../src/admission/state/lease.ts'
+import { createLeasedKey, deleteObsoleteKeys } from '../../../../src/admission/state/lease.ts'
 import type { ActiveLease } from '../../../../src/admission/state/lease.ts'
 import { createFakeCluster } from '../../../support/fake-cluster.ts'
 import type { FakeCluster } from '../../../support/fake-cluster.ts'
@@ -73,9 +73,9 @@ t.test('a key that was read without a lease is kept if a holder has taken it sin
   const cluster = createFakeCluster([])
   await cluster.store.txn({ compare: [], success: [{ op: 'put', key: 'key', value: 'copied' }] }, { timeoutMs: 1_000 })
   const outdated = cluster.store.keys()
-  await deleteUnleasedKeys(cluster, outdated)
+  await deleteObsoleteKeys(cluster, outdated)
   const lease = await acquireLease(cluster)
-  await deleteUnleasedKeys(cluster, outdated)
+  await deleteObsoleteKeys(cluster, outdated)
   t.match(cluster.store.keys(), [{ key: 'key', value: 'value' }])
   await lease.release()
 })

@@ -1,0 +1,43 @@
+/** Reports the member that is in maintenance. */
+import { formatMember, isInMaintenance } from '../../admission/rules/quorum.ts'
+import type { ClusterView, Maintenance } from '../../admission/rules/types.ts'
+import { hexId } from '../../lib/etcd.ts'
+import { parseTimestamp } from '../../lib/timestamp.ts'
+import type { MaintenanceStatus } from '../schemas/schemas.ts'
+import { createFinding } from './findings.ts'
+import type { Finding } from './findings.ts'
+
+/** A reboot takes minutes, so a turn that has lasted this long may have been forgotten. */
+const OVERDUE_AFTER_MS = 3_600_000
+
+/** Returns the public fields of a turn. */
+export function reportMaintenance ({ user, reason, since }: Maintenance): MaintenanceStatus {
+  return { user, reason, since }
+}
+
+/** Formats a turn to follow the words "in maintenance". */
+export function formatMaintenance ({ user, reason, since }: MaintenanceStatus): string {
+  return `since ${since.replace(/\.\d+Z$/, 'Z')}, by ${user}: ${reason}`
+}
+
+/** Reports a member in maintenance once its turn is overdue, or in place of the finding that it is down. */
+export function diagnoseMaintenance (view: ClusterView, nowMs: number): Finding[] {
+  const { maintenance } = view
+  const member = view.members.find(candidate => isInMaintenance(view, candidate))
+  if (maintenance === undefined || member === undefined) return []
+  const label = formatMember(member)
+  const id = hexId(member.id)
+  const details = formatMaintenance(maintenance)
+  const isOverdue = nowMs - (parseTimestamp(maintenance.since) ?? -Infinity) >= OVERDUE_AFTER_MS
+  if (isOverdue) {
+    const remediation = member.ready
+      ? `If the work is done, run \`lockkeeper maintenance end ${id}\`.`
+      : `Start the member, and run \`lockkeeper maintenance end ${id}\`. If it is permanently lost, run ` +
+        `\`lockkeeper member remove ${id}\`.`
+    return [createFinding('MaintenanceOverdue', `${label} has been in maintenance for over an hour, ${details}.`,
+      remediation)]
+  }
+  if (member.ready) return []
+  return [createFinding('MemberInMaintenance', `${label} is ${member.health}, and in maintenance ${details}.`,
+    `Once it has started again, run \`lockkeeper maintenance end ${id}\`.`)]
+}
