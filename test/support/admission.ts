@@ -10,6 +10,7 @@ import type { Teardown } from './etcd.ts'
 import { createFakeCluster } from './fake-cluster.ts'
 import type { FakeCluster } from './fake-cluster.ts'
 import { policy, request, voter } from './views.ts'
+import { advanceUntilSettled } from './virtual-clock.ts'
 
 /** A call to `gatekeeper.join`. Both fields are undefined while the request is held. */
 export interface JoinCall {
@@ -37,9 +38,7 @@ export async function setUp (t: Teardown, options: FixtureOptions = {}): Promise
   const admission = await startAdmission(cluster, () => ({ ...policy, ...options.policy }), replica)
   t.teardown(async () => {
     admission.gatekeeper.drain()
-    const closing = admission.close()
-    await cluster.clock.advance(60_000)
-    await closing
+    await advanceUntilSettled(cluster.clock, admission.close())
   })
   return {
     ...admission,
