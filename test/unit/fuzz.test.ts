@@ -190,7 +190,9 @@ async function readBack (key: string, value: string): Promise<readonly object[]>
   const leaseId = lease.ok ? lease.value : undefined
   await cluster.store.txn({ compare: [], success: [{ op: 'put', key, value, leaseId }] }, { timeoutMs: 1_000 })
   const views = startViewCache(cluster)
-  const tokens = createEtcdTokenStore(cluster.store, cluster.clock, cluster.logger, ca.key)
+  // Only a token has a seal, and parsing the key takes longer than all the rest.
+  const caKey = key.startsWith('tokens/') ? ca.key : undefined
+  const tokens = createEtcdTokenStore(cluster.store, cluster.clock, cluster.logger, caKey)
   for (let pass = 0; pass < 2; pass++) {
     const view = (await views.refresh())!
     JSON.stringify([reportMembers(view), reportAdmission(view, policy), reportJoins(view), await tokens.list()])
