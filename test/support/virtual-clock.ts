@@ -2,6 +2,7 @@
 import { createHook } from 'node:async_hooks'
 import { createSleep } from '../../src/lib/clock.ts'
 import type { Clock } from '../../src/lib/clock.ts'
+import type { Teardown } from './etcd.ts'
 
 export interface VirtualClock extends Clock {
   /** Advances time and fires due timers in order, flushing promises after each timer. */
@@ -22,13 +23,9 @@ export async function flushPromises (): Promise<void> {
 
 /** The file operations with a callback that are in flight. Node 26 omits `readFile` from its active resources. */
 const fileRequests = new Set<number>()
-const fileRequestHook = createHook({
-  init (id, type) { if (type === 'FSREQCALLBACK') fileRequests.add(id) },
-  after (id) { fileRequests.delete(id) }
-})
 
 /** Resolves once no file operation is in flight, including those that earlier ones have led to. */
-export async function flushFileIo (): Promise<void> {
+async function flushFileIo (): Promise<void> {
   do await flushPromises()
   while (fileRequests.size > 0 || process.getActiveResourcesInfo().some(name => /^(FSReq|CloseReq)/.test(name)))
 }
@@ -45,10 +42,9 @@ export async function advanceUntilSettled<T> (clock: VirtualClock, operation: Pr
 
 /**
  * Creates a virtual clock with a fixed start time.
- * @param flush waits for the work that a timer has started. Pass {@link flushFileIo} if that includes file I/O.
+ * @param flush waits for the work that a timer has started
  */
 export function createVirtualClock (flush = flushPromises): VirtualClock {
-  if (flush === flushFileIo) fileRequestHook.enable()
   let nowMs = 1_000_000
   const timers = new Set<Timer>()
   const after: Clock['after'] = (ms, callback) => {
@@ -77,4 +73,18 @@ export function createVirtualClock (flush = flushPromises): VirtualClock {
     },
     freeze (ms) { nowMs += ms }
   }
+}
+
+/** Creates a virtual clock that also waits for the file I/O that a timer has started. */
+export function createFileIoClock (t: Teardown): VirtualClock {
+  const hook = createHook({
+    init (id, type) { if (type === 'FSREQCALLBACK') fileRequests.add(id) },
+    after (id) { fileRequests.delete(id) }
+  }).enable()
+  // The hook slows down every promise in the process, which other test files share.
+  t.teardown(() => {
+    hook.disable()
+    fileRequests.clear()
+  })
+  return createVirtualClock(flushFileIo)
 }

@@ -7,11 +7,11 @@ import { readRestoreRecord, writeRestoreRecord } from '../../../../src/member/fe
 import { moveMemberAside } from '../../../../src/member/join/move-aside.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { moveDataAside } from '../../../../src/member/storage/data-dir.ts'
-import * as platform from '../../../../src/platforms/systemd/platform.ts'
 import type * as Preflight from '../../../../src/platforms/systemd/preflight/restore.ts'
 import { restoreMemberDir, snapshotMemberDir } from '../../../../src/platforms/systemd/steps/membership.ts'
 import { listTree } from '../../../support/flushes.ts'
 import { freeUrl } from '../../../support/free-url.ts'
+import { mockSource } from '../../../support/mock-source.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { createMember, joinPlatform, member, writeData } from '../../member/fixtures.ts'
 
@@ -62,11 +62,8 @@ t.test('the files of a half-applied restore are not moved aside', async t => {
 
 t.test('on a host without etcd.service, an install may only replace the restored member', async t => {
   const { checkInterruptedRestore } =
-    await t.mockImport<typeof Preflight>('../../../../src/platforms/systemd/preflight/restore.ts', {
-      '../../../../src/platforms/systemd/steps/files.ts': { entryExists: async () => false },
-      // These are unchanged, and slow to load again.
-      '../../../../src/platforms/systemd/platform.ts': { ...platform },
-      '../../../../src/cluster/restore/source.ts': { ...source }
+    await mockSource<typeof Preflight>(t, 'platforms/systemd/preflight/restore.ts', {
+      'platforms/systemd/steps/files.ts': { entryExists: async () => false }
     })
   const memberDir = await createUnfinished(t)
   await t.rejects(checkInterruptedRestore(memberDir, { rejoin: false }), REFUSAL)

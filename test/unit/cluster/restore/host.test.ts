@@ -4,22 +4,23 @@ import type { RestoreHost } from '../../../../src/cluster/restore/host.ts'
 import * as files from '../../../../src/platforms/systemd/steps/files.ts'
 import * as systemd from '../../../../src/platforms/systemd/systemctl.ts'
 import * as wait from '../../../../src/platforms/systemd/wait.ts'
+import { mockSource } from '../../../support/mock-source.ts'
 
 t.test('stopping the old member on systemd', async t => {
   const calls: string[] = []
-  const { openSystemdHost } = await t.mockImport<{ openSystemdHost: (member: object) => Promise<RestoreHost> }>(
-    '../../../../src/platforms/systemd/restore.ts', {
-      '../../../../src/platforms/systemd/member.ts':
+  const { openSystemdHost } = await mockSource<{ openSystemdHost: (member: object) => Promise<RestoreHost> }>(t,
+    'platforms/systemd/restore.ts', {
+      'platforms/systemd/member.ts':
         { listHostChecks: fail, listMemberInputs: fail, planMemberInstall: fail },
       // The step would remove this machine's token.
-      '../../../../src/platforms/systemd/steps/files.ts':
+      'platforms/systemd/steps/files.ts':
         { ...files, ensureAbsent: async (path: string) => [applyStep(`remove ${path}`, async () => undefined)] },
-      '../../../../src/platforms/systemd/server.ts': { checkMemberServer: fail },
-      '../../../../src/platforms/systemd/steps/data-dir.ts':
+      'platforms/systemd/server.ts': { checkMemberServer: fail },
+      'platforms/systemd/steps/data-dir.ts':
         { resolveDataDir: async () => '', ensureDataDir: fail, ensurePrivate: fail, requireSafeFromPurge: fail },
-      '../../../../src/cluster/plan/wait.ts': { waitUntil: async () => undefined },
-      '../../../../src/platforms/systemd/wait.ts': { ...wait, waitForService: fail },
-      '../../../../src/platforms/systemd/systemctl.ts': {
+      'cluster/plan/wait.ts': { waitUntil: async () => undefined },
+      'platforms/systemd/wait.ts': { ...wait, waitForService: fail },
+      'platforms/systemd/systemctl.ts': {
         ...systemd,
         readServiceState: async () => ({ status: 'running' }),
         systemctl: async (...args: string[]) => calls.push(args.join(' '))

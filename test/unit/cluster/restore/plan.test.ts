@@ -13,7 +13,6 @@ import type { RestoreRequest } from '../../../../src/cluster/restore/request.ts'
 import * as source from '../../../../src/cluster/restore/source.ts'
 import type { RestoreSpec } from '../../../../src/cluster/restore/stage.ts'
 import type { KnownCluster, SurveyedCluster } from '../../../../src/cluster/restore/survey.ts'
-import * as errors from '../../../../src/lib/errors.ts'
 import { readFence, saveRecords } from '../../../../src/member/fencing/files.ts'
 import * as orders from '../../../../src/member/fencing/orders.ts'
 import { signRecord } from '../../../../src/member/fencing/records.ts'
@@ -29,6 +28,8 @@ import { claimArbiter } from '../../../../src/platforms/kubernetes/arbiter.ts'
 import type { RestoreClaim } from '../../../../src/platforms/kubernetes/arbiter.ts'
 import { isOutsideRelease } from '../../../../src/platforms/kubernetes/pod.ts'
 import { SYSTEMD_REMEDIES } from '../../../../src/platforms/systemd/platform.ts'
+import { mockSource } from '../../../support/mock-source.ts'
+import { disableDns } from '../../../support/no-dns.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { ca, createMember, member, otherCa, signed, writeData } from '../../member/fixtures.ts'
 import { cluster, M1, M2, M3, RELEASE, responding } from './facts.ts'
@@ -134,6 +135,7 @@ let site: Site
 
 async function createSite (t: Test, ...clusters: SurveyedCluster[]): Promise<void> {
   planner ??= await loadPlanner(t)
+  disableDns(t)
   site = new Site((await createMember(new MemberDir(scratchDirectory(t)))).path)
   if (clusters.length > 0) site.clusters = clusters
 }
@@ -154,12 +156,9 @@ const deliver = (action: string) => async (): Promise<never[]> => {
 
 /** Takes a subtest, because a mock on the root test would end the process that the unit test files share. */
 async function loadPlanner (t: Test): Promise<Planner> {
-  return t.mockImport<Planner>('../../../../src/cluster/restore/plan.ts', {
-    // Every other module is loaded again, but error classes must keep their identity.
-    '../../../../src/lib/errors.ts': { ...errors },
-    '../../../../src/cluster/restore/source.ts':
-      { ...source, openBackup: async () => ({ ...BACKUP, ...site.backup }) },
-    '../../../../src/cluster/restore/survey.ts': {
+  return mockSource<Planner>(t, 'cluster/restore/plan.ts', {
+    'cluster/restore/source.ts': { ...source, openBackup: async () => ({ ...BACKUP, ...site.backup }) },
+    'cluster/restore/survey.ts': {
       async surveyClusters (known: readonly KnownCluster[]) {
         site.surveyed = known
         return site.clusters
@@ -167,12 +166,11 @@ async function loadPlanner (t: Test): Promise<Planner> {
       findUnverifiedMembers: async () => [],
       selectOwnUrls: async () => [M1]
     },
-    '../../../../src/member/fencing/orders.ts':
-      { ...orders, sendNotice: deliver('notice'), orderStop: deliver('order') },
-    '../../../../src/member/etcd/check-config.ts': { checkEtcdConfig: async () => undefined },
-    '../../../../src/member/storage/disk.ts': { ...disk, readFreeSpace: async () => ({ freeBytes: Infinity }) },
-    '../../../../src/cluster/backup/schedule.ts': { backUpNow: async () => site.onBackup() },
-    '../../../../src/cluster/backup/create.ts': {}
+    'member/fencing/orders.ts': { ...orders, sendNotice: deliver('notice'), orderStop: deliver('order') },
+    'member/etcd/check-config.ts': { checkEtcdConfig: async () => undefined },
+    'member/storage/disk.ts': { ...disk, readFreeSpace: async () => ({ freeBytes: Infinity }) },
+    'cluster/backup/schedule.ts': { backUpNow: async () => site.onBackup() },
+    'cluster/backup/create.ts': {}
   })
 }
 

@@ -6,6 +6,7 @@ import { describeResponse, parseRetryAfterMs, postDryRun } from '../../../../src
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { freeUrl } from '../../../support/free-url.ts'
 import { startStubServer } from '../../../support/joiner.ts'
+import { mockSource } from '../../../support/mock-source.ts'
 
 const PARAMS = { node: 'm2', peerAddress: 'https://m2:2380' }
 const { signal } = new AbortController()
@@ -53,9 +54,8 @@ t.test('fails over from a server that is down, hangs or has lost quorum, and the
 })
 
 t.test('tries the other addresses of a name whose first server has lost quorum', async t => {
-  const path = '../../../../src/member/api/client.ts'
-  const client = await t.mockImport<{ postDryRun: typeof postDryRun }>(path, {
-    '../../../../src/lib/dns.ts': { resolveHost: async () => ['127.0.0.1', '127.0.0.2', '127.0.0.3'] }
+  const client = await mockSource<{ postDryRun: typeof postDryRun }>(t, 'member/api/client.ts', {
+    'lib/dns.ts': { resolveHost: async () => ['127.0.0.1', '127.0.0.2', '127.0.0.3'] }
   })
   const noQuorum = [503, { reason: 'NoQuorum' }] as const
   const fenced = await startStubServer(t, [noQuorum, noQuorum])

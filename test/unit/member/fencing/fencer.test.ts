@@ -17,7 +17,8 @@ import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { createTestApp } from '../../../support/app.ts'
 import { createMemoryStore } from '../../../support/memory-store.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
-import { createVirtualClock, flushFileIo } from '../../../support/virtual-clock.ts'
+import { createFileIoClock, createVirtualClock } from '../../../support/virtual-clock.ts'
+import type { VirtualClock } from '../../../support/virtual-clock.ts'
 import { ca, createMember, member, notice, NOTICE_MS, otherCa, served, signed, statement } from '../fixtures.ts'
 
 const SERVING: Partial<FencerDeps> = { readEtcdUptimeMs: async () => 3_600_000 }
@@ -27,7 +28,7 @@ const issued = signed('e', 'a', 2_000)
 
 /** The server of a member of cluster `a`. By default, it has quorum, but has only just booted. */
 class Server {
-  readonly clock = createVirtualClock(flushFileIo)
+  readonly clock: VirtualClock
   readonly store = createMemoryStore()
   readonly delivered: FenceNotice[] = []
   readonly dataDir: string
@@ -38,12 +39,13 @@ class Server {
   fencer!: Fencer
   #shutdown = new AbortController()
 
-  private constructor (dataDir: string) {
+  private constructor (clock: VirtualClock, dataDir: string) {
+    this.clock = clock
     this.dataDir = dataDir
   }
 
   static async start (t: Test, deps: Partial<FencerDeps> = {}, published: FenceNotice[] = []): Promise<Server> {
-    const server = new Server((await createMember(new MemberDir(scratchDirectory(t)))).path)
+    const server = new Server(createFileIoClock(t), (await createMember(new MemberDir(scratchDirectory(t)))).path)
     const addresses = { peerUrls: ['https://old:2380'], servers: [] }
     await writeClusterCache(new MemberDir(server.dataDir),
       { settings: { 'external-url': 'https://peer' }, servers: [] })

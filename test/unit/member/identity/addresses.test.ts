@@ -28,11 +28,13 @@ import { locateMemberCas } from '../../../../src/pki/trust/layout.ts'
 import { storeCas } from '../../../../src/pki/trust/member-store.ts'
 import { podPlatform } from '../../../../src/platforms/kubernetes/platform.ts'
 import { writeMemberFile } from '../../../support/member-file.ts'
+import { mockSource } from '../../../support/mock-source.ts'
 import { describePod } from '../../../support/pod.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 import { joinPlatform } from '../fixtures.ts'
 
 const DAY_MS = 24 * 3_600_000
-const SRC = '../../../../src/member'
+const SRC = 'member'
 /** Documentation addresses, which no host has. */
 const [PEER_HOST, OTHER_ADDRESS] = ['203.0.113.3', '203.0.113.4']
 const LOOPBACK = ['localhost', '127.0.0.1', '::1']
@@ -76,15 +78,15 @@ t.test('a host whose addresses are not in the certificate', async t => {
   const mocks = {
     [`${SRC}/storage/local-member.ts`]: { ...localMember, readOtherPeerUrls: async () => [peerUrls] }
   }
-  const { assessAddresses } = await t.mockImport<typeof AddressProbe>(`${SRC}/identity/address-probe.ts`, mocks)
-  const { moveMemberAside } = await t.mockImport<typeof MoveAside>(`${SRC}/join/move-aside.ts`, mocks)
-  const { leaveCluster } = await t.mockImport<typeof Leave>(`${SRC}/leave/leave.ts`, mocks)
+  const { assessAddresses } = await mockSource<typeof AddressProbe>(t, `${SRC}/identity/address-probe.ts`, mocks)
+  const { moveMemberAside } = await mockSource<typeof MoveAside>(t, `${SRC}/join/move-aside.ts`, mocks)
+  const { leaveCluster } = await mockSource<typeof Leave>(t, `${SRC}/leave/leave.ts`, mocks)
   const [accepting, rejecting] = [await listen(t, () => true), await listen(t, () => false)]
   const allNames = localPeerNames([PEER_HOST])
 
   async function setUp (t: Test, peers: string[], { hasCaKey = true, ageDays = 0 } = {}) {
     peerUrls = peers
-    const memberDir = new MemberDir(t.testdir())
+    const memberDir = new MemberDir(scratchDirectory(t))
     const files = memberDir.leafFiles()
     await storeCas(memberDir, { ca: { cert: ca.cert, key: hasCaKey ? ca.key : undefined }, clusterCa: undefined })
     await writePair(files, await issue(ageDays))
@@ -160,7 +162,7 @@ t.test('a host whose addresses are not in the certificate', async t => {
 })
 
 t.test('a known copy loses the configuration with which etcd.service would start it anyway', async t => {
-  const memberDir = new MemberDir(t.testdir())
+  const memberDir = new MemberDir(scratchDirectory(t))
   const url = `https://${PEER_HOST}:2379`
   const etcd = { endpoint: url, ca: undefined, cert: undefined, key: undefined }
   const member: AdmittedMember =

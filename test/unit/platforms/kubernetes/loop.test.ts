@@ -32,15 +32,15 @@ import { SUSPEND_LOCK } from '../../../../src/platforms/process/suspension.ts'
 import { serverFilePath } from '../../../../src/server/server-file.ts'
 import { FakeKubernetes, step } from '../../../support/fake-kubernetes.ts'
 import { serveReport } from '../../../support/fence-server.ts'
+import { mockSource } from '../../../support/mock-source.ts'
 import { describePod } from '../../../support/pod.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
-import { advanceUntilSettled, createVirtualClock, flushFileIo } from '../../../support/virtual-clock.ts'
+import { advanceUntilSettled, createFileIoClock, createVirtualClock } from '../../../support/virtual-clock.ts'
 import type { VirtualClock } from '../../../support/virtual-clock.ts'
 import { ca, createMember, member, notice, NOTICE_MS, otherCa, served, signed } from '../../member/fixtures.ts'
 
 type OtherData = typeof import('../../../../src/platforms/kubernetes/other-data.ts')
 
-const OTHER_DATA_MODULE = '../../../../src/platforms/kubernetes/other-data.ts'
 const RECORD = { request: 'backup', clusterId: 'a', revision: 1, targets: [], issuedAtMs: 0 }
 const OWN = {
   peerUrl: 'https://etcd-0.etcd-peers.db.svc.cluster.test:2380',
@@ -68,7 +68,7 @@ async function createPod (
 async function runLoop (
   t: Test, pod: PodContext, stop = new AbortController()
 ): Promise<{ clock: VirtualClock, runs: NodeOptions[] }> {
-  const clock = createVirtualClock(flushFileIo)
+  const clock = createFileIoClock(t)
   const runs: NodeOptions[] = []
   const runNode = async (options: NodeOptions): Promise<void> => {
     runs.push(options)
@@ -283,7 +283,7 @@ t.test('a pod whose cluster loses quorum while it waits for admission states tha
     if (giveUpOn?.has('NoQuorum') === true) throw new LockkeeperError('no quorum', { code: 'NoQuorum' })
     await once(signal, 'abort')
   }
-  const clock = createVirtualClock(flushFileIo)
+  const clock = createFileIoClock(t)
   const stop = new AbortController()
   const loop = runPodLoop({ ...api.createPod('etcd-0', scratchDirectory(t), { clock, runNode }), signal: stop.signal })
   await clock.advance(1_000)
@@ -399,7 +399,7 @@ t.test('a pod that cannot start its member gives way to a new template, unless a
 t.test('a pod that has served keeps its template, however often its etcd exits', async t => {
   const { api, pod } = await createPod(t, closed('a'))
   api.revision = 'new'
-  const [clock, stop] = [createVirtualClock(flushFileIo), new AbortController()]
+  const [clock, stop] = [createFileIoClock(t), new AbortController()]
   let exits = 0
   async function runNode ({ onEvent }: NodeOptions): Promise<void> {
     onEvent?.({ kind: 'voter', node: 'etcd-0', clusterId: 'a', members: 2, clientUrl: '' })
@@ -508,7 +508,7 @@ t.test('a pod that may not write to its empty volume says when to delete the cla
     if (mode === fs.constants.W_OK || !canEnter) throw Object.assign(new Error(), { code: 'EACCES' })
     return fs.access(path, mode)
   }
-  const { explainUnwritableVolume } = await t.mockImport<OtherData>(OTHER_DATA_MODULE, {
+  const { explainUnwritableVolume } = await mockSource<OtherData>(t, 'platforms/kubernetes/other-data.ts', {
     'node:fs/promises': { ...fs, access }
   })
   const { pod, memberDir } = new FakeKubernetes().createPod('etcd-0', scratchDirectory(t))

@@ -9,8 +9,9 @@ import * as systemd from '../../../../src/platforms/systemd/systemctl.ts'
 import { adviseAfterFailedLeave } from '../../../../src/platforms/systemd/uninstall.ts'
 import type * as Uninstall from '../../../../src/platforms/systemd/uninstall.ts'
 import * as units from '../../../../src/platforms/systemd/units.ts'
+import { mockSource } from '../../../support/mock-source.ts'
 
-const SOURCE_DIR = '../../../../src/platforms/systemd'
+const SOURCE_DIR = 'platforms/systemd'
 const PROGRAM = '/usr/local/bin/lockkeeper'
 const { enablementLinkPath, unitFilePath } = systemd
 const { checksumPath, configPath, SERVICES, TOKEN_FILE } = units
@@ -30,7 +31,7 @@ t.test('an uninstall', async t => {
     paths.includes(path) ? [applyStep(`remove ${path}`, async () => undefined)] : []
   const entryExists = async (path: string): Promise<boolean> => paths.includes(path)
   const isInstalled = async (role: units.UnitRole): Promise<boolean> => entryExists(unitFilePath(SERVICES[role].name))
-  const uninstall = await t.mockImport<typeof Uninstall>(`${SOURCE_DIR}/uninstall.ts`, {
+  const uninstall = await mockSource<typeof Uninstall>(t, `${SOURCE_DIR}/uninstall.ts`, {
     [`${SOURCE_DIR}/steps/files.ts`]: { ...files, ensureAbsent, entryExists },
     [`${SOURCE_DIR}/steps/program.ts`]: { ...program, planProgramRemoval: async () => ensureAbsent(PROGRAM) },
     [`${SOURCE_DIR}/systemctl.ts`]: { ...systemd, readServiceState: async () => ({ status: 'stopped' }) },

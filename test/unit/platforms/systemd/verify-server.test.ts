@@ -2,12 +2,13 @@ import t from 'tap'
 import type { Test } from 'tap'
 import type { PlanEvent } from '../../../../src/cluster/plan/context.ts'
 import { applyStep, runTransaction } from '../../../../src/cluster/plan/transaction.ts'
-import * as errors from '../../../../src/lib/errors.ts'
+import { LockkeeperError } from '../../../../src/lib/errors.ts'
 import type * as VerifyServer from '../../../../src/platforms/systemd/steps/verify-server.ts'
 import type { Check } from '../../../../src/platforms/systemd/wait.ts'
 import type { Readiness } from '../../../../src/server/health.ts'
+import { mockSource } from '../../../support/mock-source.ts'
 
-const SRC = '../../../../src/platforms/systemd'
+const SRC = 'platforms/systemd'
 const READY: Readiness = { ok: true }
 const SLOW: Readiness = { ok: false, message: 'etcd did not confirm its quorum in time', isEtcdSlow: true }
 const SILENT: Readiness = { ok: false, message: 'no response' }
@@ -25,11 +26,10 @@ async function install (t: Test, { samples, hasQuorum = false, failure = 'Timeou
   const remaining = [...samples]
   async function waitForService (_name: string, check: Check): Promise<void> {
     while (remaining.length > 1) await check()
-    if (!(await check()).ok) throw new errors.LockkeeperError('not ready', { code: failure })
+    if (!(await check()).ok) throw new LockkeeperError('not ready', { code: failure })
   }
-  // A second copy of the error classes would fail `instanceof`.
-  const mocks = { [`${SRC}/wait.ts`]: { waitForService }, '../../../../src/lib/errors.ts': errors }
-  const { verifyServerStep } = await t.mockImport<typeof VerifyServer>(`${SRC}/steps/verify-server.ts`, mocks)
+  const mocks = { [`${SRC}/wait.ts`]: { waitForService } }
+  const { verifyServerStep } = await mockSource<typeof VerifyServer>(t, `${SRC}/steps/verify-server.ts`, mocks)
   const steps = [
     applyStep('add a voter', async ({ onRollback }) => { onRollback('remove the voter', async () => {}) }),
     verifyServerStep({ checkReady: async () => remaining.shift()!, confirmQuorum: async () => hasQuorum })

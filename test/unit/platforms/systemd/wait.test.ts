@@ -2,13 +2,12 @@
 import t from 'tap'
 import type { Test } from 'tap'
 import * as clock from '../../../../src/lib/clock.ts'
-import * as errors from '../../../../src/lib/errors.ts'
 import type { Result } from '../../../../src/lib/result.ts'
 import * as systemd from '../../../../src/platforms/systemd/systemctl.ts'
 import type { ServiceState } from '../../../../src/platforms/systemd/systemctl.ts'
 import type * as Wait from '../../../../src/platforms/systemd/wait.ts'
+import { mockSource } from '../../../support/mock-source.ts'
 
-const SRC = '../../../../src'
 const POLL_MS = 100
 const RUNNING: ServiceState = { status: 'running', invocationId: 'first', pid: 1, needsReload: false }
 const EXITED: ServiceState = { ...RUNNING, status: 'restart-pending', pid: 0 }
@@ -28,10 +27,9 @@ interface Host {
 async function createHost (t: Test, services: Record<'etcd' | 'server', Service>): Promise<Host> {
   let nowMs = 0
   const { ServiceWatch, waitForService, waitUntilResponding } =
-    await t.mockImport<typeof Wait>(`${SRC}/platforms/systemd/wait.ts`, {
-      [`${SRC}/lib/errors.ts`]: errors,
-      [`${SRC}/lib/clock.ts`]: { ...clock, systemClock: { sleep: async (ms: number) => { nowMs += ms } } },
-      [`${SRC}/cluster/plan/wait.ts`]: {
+    await mockSource<typeof Wait>(t, 'platforms/systemd/wait.ts', {
+      'lib/clock.ts': { ...clock, systemClock: { sleep: async (ms: number) => { nowMs += ms } } },
+      'cluster/plan/wait.ts': {
         async waitUntil (check: () => Promise<Result>) {
           while (!(await check()).ok) {
             nowMs += POLL_MS
@@ -39,7 +37,7 @@ async function createHost (t: Test, services: Record<'etcd' | 'server', Service>
           }
         }
       },
-      [`${SRC}/platforms/systemd/systemctl.ts`]: {
+      'platforms/systemd/systemctl.ts': {
         ...systemd,
         readServiceState: async (name: 'etcd' | 'server') => services[name].state?.(nowMs) ?? RUNNING,
         readJournal: async () => []
