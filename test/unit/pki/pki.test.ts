@@ -89,7 +89,7 @@ t.test('generates separate CAs for etcd and for the API', async t => {
 })
 
 t.test('bootstraps with the keys in an existing PKI directory', async t => {
-  const dir = join(t.testdir(), 'pki')
+  const dir = join(scratchDirectory(t), 'pki')
   const existing = await ensurePkiDir(dir)
   t.same(await createClusterPki(dir), existing)
   const single = await createClusterPki(join(dir, 'etcd'))
@@ -120,7 +120,7 @@ t.test('serves only an attached cluster\'s existing CAs, and never writes to its
 })
 
 t.test('rejects an incomplete or mismatched CA instead of generating another', async t => {
-  const dir = join(t.testdir(), 'pki')
+  const dir = join(scratchDirectory(t), 'pki')
   await ensurePkiDir(dir)
   const path = (file: string): string => join(dir, file)
 
@@ -140,7 +140,7 @@ t.test('issues certificates from an RSA CA with a PKCS #1 key, as used by k0s', 
 })
 
 t.test('reuses a valid leaf certificate, and reissues it when a name is added', async t => {
-  const root = t.testdir()
+  const root = scratchDirectory(t)
   const files = { cert: join(root, 'server.crt'), key: join(root, 'server.key') }
   const ca = await createCa('test-ca')
   const first = await ensureLeaf(files, ca, SERVER)
@@ -168,7 +168,7 @@ t.test('does not keep renewing a certificate that expires together with its CA',
 })
 
 t.test('keeps the key when it renews a certificate, unless the CA has changed', async t => {
-  const root = t.testdir()
+  const root = scratchDirectory(t)
   const files = { cert: join(root, 'server.crt'), key: join(root, 'server.key') }
   const ca = await createCa('test-ca')
   const first = await ensureLeaf(files, ca, SERVER)
@@ -179,7 +179,7 @@ t.test('keeps the key when it renews a certificate, unless the CA has changed', 
 })
 
 t.test('keeps a usable key whose certificate is damaged, unless that is from another CA', async t => {
-  const root = t.testdir()
+  const root = scratchDirectory(t)
   const files = { cert: join(root, 'server.crt'), key: join(root, 'server.key') }
   const ca = await createCa('test-ca')
   const { key } = await issueCertificate(ca, SERVER)
@@ -208,7 +208,7 @@ t.test('local names include loopback and configured names, without duplicates or
 })
 
 t.test('rereads the CA files for each request', async t => {
-  const dir = join(t.testdir(), 'pki')
+  const dir = join(scratchDirectory(t), 'pki')
   const { etcdCa } = await ensurePkiDir(dir)
   const files = openCaFiles(dir, await locateCas(dir, undefined))
   t.same(await files.readEtcdCa(), etcdCa)

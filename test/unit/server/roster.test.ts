@@ -6,6 +6,7 @@ import type { ClusterView, JoinRecord } from '../../../src/admission/rules/types
 import { compareClusters, identifyCluster } from '../../../src/etcd/cluster-identity.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { readRosterIdentity, trackRoster } from '../../../src/server/roster.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
 import { until } from '../../support/until.ts'
 import { view, voter } from '../../support/views.ts'
 
@@ -13,7 +14,7 @@ const viewSource = (current: ClusterView | undefined): Parameters<typeof trackRo
   ({ latest: () => current, recent: async () => current, onRefresh: () => undefined })
 
 t.test('a restarted server knows the members and their secrets without quorum', async t => {
-  const dataDir = t.testdir()
+  const dataDir = scratchDirectory(t)
   const member = voter('m1')
   const record: JoinRecord =
     { memberId: member.id, node: 'm1', peerAddress: '', origin: 'request', addedAt: '', secretHash: 'ab' }
@@ -29,7 +30,7 @@ t.test('a restarted server knows the members and their secrets without quorum', 
 })
 
 t.test('a server does not sign for the members of a cluster that it served with another CA', async t => {
-  const dataDir = t.testdir()
+  const dataDir = scratchDirectory(t)
   const [former, present] = [await createCa('etcd-ca'), await createCa('etcd-ca')]
   await trackRoster(dataDir, viewSource(view([voter('m1')])), NOOP_LOGGER, former.cert)
   await until('the roster is saved', () => existsSync(join(dataDir, 'roster.json')))
@@ -38,7 +39,7 @@ t.test('a server does not sign for the members of a cluster that it served with 
 })
 
 t.test('a roster identifies its cluster by any one member, and a missing roster identifies none', async t => {
-  const dataDir = t.testdir()
+  const dataDir = scratchDirectory(t)
   const [first, second, third] = [voter('m1'), voter('m2'), voter('m3')]
   const compare = async (...members: Array<typeof first>): Promise<string> =>
     compareClusters(await readRosterIdentity(dataDir), identifyCluster(view(members)))
@@ -50,7 +51,7 @@ t.test('a roster identifies its cluster by any one member, and a missing roster 
 })
 
 t.test('a member keeps its secret if a client deletes its record while the server is down', async t => {
-  const dataDir = t.testdir()
+  const dataDir = scratchDirectory(t)
   const member = voter('m1')
   const record: JoinRecord =
     { memberId: member.id, node: 'm1', peerAddress: '', origin: 'request', addedAt: '', secretHash: 'ab' }
@@ -61,7 +62,7 @@ t.test('a member keeps its secret if a client deletes its record while the serve
 })
 
 t.test('a failed write is repeated, although the roster has not changed', async t => {
-  const dataDir = join(t.testdir(), 'late')
+  const dataDir = join(scratchDirectory(t), 'late')
   const events: unknown[] = []
   let refresh = (): void => undefined
   const views = { ...viewSource(view([voter('m1')])), onRefresh: (listener: () => void) => { refresh = listener } }

@@ -10,7 +10,7 @@ import { createCa } from '../../../../src/pki/certificates.ts'
 import type { Teardown } from '../../../support/etcd.ts'
 import { startKubernetes } from '../../../support/kubernetes.ts'
 import type { TestKubernetes } from '../../../support/kubernetes.ts'
-import { temporaryDirectory } from '../../../support/server.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 import { until } from '../../../support/until.ts'
 
 const ca = await createCa('kubernetes-ca')
@@ -40,7 +40,7 @@ interface Fixture {
 
 async function setUp (t: Teardown, clock = fastClock): Promise<Fixture> {
   const kubernetes = await startKubernetes(t, ca)
-  const kubeconfig = join(await temporaryDirectory(t), 'admin.conf')
+  const kubeconfig = join(scratchDirectory(t), 'admin.conf')
   await kubernetes.writeKubeconfig(kubeconfig)
   const log: string[] = []
   const capture = (fields: object, message: string): void => { log.push(`${message} ${JSON.stringify(fields)}`) }

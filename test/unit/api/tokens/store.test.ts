@@ -13,7 +13,7 @@ import { createCa } from '../../../../src/pki/certificates.ts'
 import type { Teardown } from '../../../support/etcd.ts'
 import { startKubernetes } from '../../../support/kubernetes.ts'
 import { createMemoryStore } from '../../../support/memory-store.ts'
-import { temporaryDirectory } from '../../../support/server.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 
 interface Fixture {
   readonly tokens: TokenStore
@@ -33,7 +33,7 @@ const STORES: Readonly<Record<string, (t: Teardown, clock: Clock) => Promise<Fix
   },
   async 'Kubernetes' (t, clock) {
     const kubernetes = await startKubernetes(t, ca)
-    const kubeconfig = join(await temporaryDirectory(t), 'admin.conf')
+    const kubeconfig = join(scratchDirectory(t), 'admin.conf')
     await kubernetes.writeKubeconfig(kubeconfig)
     return {
       tokens: createKubernetesTokenStore(createSecretsClient(kubeconfig), clock, NOOP_LOGGER),

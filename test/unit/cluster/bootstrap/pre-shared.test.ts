@@ -13,13 +13,12 @@ import { writePair } from '../../../../src/pki/files.ts'
 import { clusterCaFiles } from '../../../../src/pki/trust/layout.ts'
 import { listCrashStates, listTree } from '../../../support/flushes.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
-import { temporaryDirectory } from '../../../support/server.ts'
 
 const URL = 'https://etcd.example.com:9443'
 const SPEC = { role: 'controller', ttlMs: 3_600_000, caKeys: true } as const
 
 t.test('tokens that are made at the same time share their CAs, and no secret is stored', async t => {
-  const pkiDir = join(await temporaryDirectory(t), 'pki')
+  const pkiDir = join(scratchDirectory(t), 'pki')
   const made = await Promise.all([createPreShared(pkiDir, URL, SPEC), createPreShared(pkiDir, URL, SPEC)])
   const { pki, settings, tokens } = await readSeed(pkiDir, {})
   t.same(settings, { 'external-url': URL })
@@ -32,7 +31,7 @@ t.test('tokens that are made at the same time share their CAs, and no secret is 
 })
 
 t.test('a single existing CA remains the etcd CA, and gets a cluster CA beside it', async t => {
-  const pkiDir = await temporaryDirectory(t)
+  const pkiDir = scratchDirectory(t)
   const company = await createCa('company')
   await writePair(clusterCaFiles(pkiDir), company)
   const { ca } = await createPreShared(pkiDir, URL, SPEC)
@@ -41,13 +40,13 @@ t.test('a single existing CA remains the etcd CA, and gets a cluster CA beside i
 })
 
 t.test('creates no CA beside one that lacks its key', async t => {
-  const pkiDir = await temporaryDirectory(t)
+  const pkiDir = scratchDirectory(t)
   await writeFile(clusterCaFiles(pkiDir).cert, (await createCa('company')).cert)
   await t.rejects(createPreShared(pkiDir, URL, SPEC), /no CA key/)
 })
 
 t.test('refuses tokens that could not lead a joiner to the new cluster', async t => {
-  const pkiDir = await temporaryDirectory(t)
+  const pkiDir = scratchDirectory(t)
   await createPreShared(pkiDir, URL, SPEC)
   await t.rejects(createPreShared(pkiDir, 'https://other:9443', SPEC), /not https:\/\/other/)
   await t.rejects(readSeed(pkiDir, { 'external-url': 'https://other:9443' }), /not https:\/\/other/)
@@ -58,7 +57,7 @@ t.test('refuses tokens that could not lead a joiner to the new cluster', async t
 })
 
 t.test('refuses to bootstrap once every token has expired', async t => {
-  const pkiDir = await temporaryDirectory(t)
+  const pkiDir = scratchDirectory(t)
   await createPreShared(pkiDir, URL, { ...SPEC, ttlMs: -1 })
   await t.rejects(readSeed(pkiDir, {}), { code: 'TokenExpired' })
   await createPreShared(pkiDir, URL, SPEC)
@@ -75,7 +74,7 @@ t.test('a rerun finishes the CAs that a power failure has interrupted', async t 
 })
 
 t.test('a directory keeps its deadline, until a new one is given or its tokens have expired', async t => {
-  const pkiDir = await temporaryDirectory(t)
+  const pkiDir = scratchDirectory(t)
   async function remainingMinutes (spec: TokenSpec, bootstrapForMs?: number): Promise<number> {
     const { window } = await createPreShared(pkiDir, URL, spec, bootstrapForMs)
     return Math.ceil((window.closesAtMs - Date.now()) / 600_000) * 10
@@ -91,7 +90,7 @@ t.test('a directory keeps its deadline, until a new one is given or its tokens h
 })
 
 t.test('a directory without a deadline creates a cluster only while it has a token that expires', async t => {
-  const pkiDir = await temporaryDirectory(t)
+  const pkiDir = scratchDirectory(t)
   const readWindow = async (): Promise<BootstrapWindow> =>
     toBootstrapWindow({ ...(await readPreShared(pkiDir))!, bootstrap: undefined })
   await createPreShared(pkiDir, URL, { ...SPEC, ttlMs: undefined })

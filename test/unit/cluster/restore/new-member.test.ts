@@ -4,13 +4,14 @@ import type { Restore } from '../../../../src/cluster/restore/request.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { createCa, fingerprint, reissueCa } from '../../../../src/pki/certificates.ts'
 import type { GrantedCas } from '../../../../src/pki/trust/member-store.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 import { createMember } from '../../member/fixtures.ts'
 
 const DAY_MS = 24 * 3_600_000
 
 t.test('a restore at another address keeps the member\'s client port', async t => {
   const old = { peerUrl: 'https://192.0.2.1:2380', clientUrl: 'https://192.0.2.1:4001' }
-  const memberDir = await createMember(new MemberDir(t.testdir()), old)
+  const memberDir = await createMember(new MemberDir(scratchDirectory(t)), old)
   const host = { memberDir, etcdFlags: [], flags: { peerUrl: 'https://192.0.2.2:2380' } }
   const { clientUrl } = await chooseRestoredIdentity({ request: { host } } as unknown as Restore)
   t.equal(clientUrl, 'https://192.0.2.2:4001')

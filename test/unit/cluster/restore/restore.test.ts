@@ -21,12 +21,13 @@ import { readMemberFile } from '../../../../src/member/state/member-file.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../../../../src/pki/certificates.ts'
 import { localNames } from '../../../../src/pki/leaf.ts'
 import { listCrashStates, listTree } from '../../../support/flushes.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 import { ca, createMember, otherCa, statement, writeData } from '../../member/fixtures.ts'
 
 const peerUrls = ['https://m1:2380', 'https://m2:2380']
 
 t.test('a file is recognized by its content', async t => {
-  const path = join(t.testdir(), 'backup')
+  const path = join(scratchDirectory(t), 'backup')
   const database = Buffer.alloc(8_192)
   database.writeUInt32LE(0xed0cdaed, 16)
   const cases: ReadonlyArray<readonly [Buffer | string, RegExp]> = [
@@ -100,7 +101,7 @@ t.test('a restored revision has at most 14 digits, whatever the clock says', asy
 
 t.test('committing a staged restore', async t => {
   async function stage (t: Test): Promise<string> {
-    const memberDir = await createMember(new MemberDir(t.testdir()))
+    const memberDir = await createMember(new MemberDir(scratchDirectory(t)))
     await writeData(memberDir.path, 'old')
     await writeData((await createMember(memberDir.restoreStagingDir(), { clusterId: 'b' }, otherCa)).path, 'new')
     const record = { request: '', clusterId: 'b', revision: 1, targets: [], issuedAtMs: 0 }

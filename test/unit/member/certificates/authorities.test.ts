@@ -9,13 +9,13 @@ import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { createCa, reissueCa } from '../../../../src/pki/certificates.ts'
 import { storeCas } from '../../../../src/pki/trust/member-store.ts'
 import { createFakeCluster } from '../../../support/fake-cluster.ts'
-import { temporaryDirectory } from '../../../support/server.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 
 const OPTIONS = { timeoutMs: 1_000 }
 const ca = await createCa('etcd-ca', new Date(Date.now() - 3_640 * 24 * 3_600_000))
 
 async function createNode (t: Test, key: string | undefined): Promise<MemberDir> {
-  const memberDir = new MemberDir(await temporaryDirectory(t))
+  const memberDir = new MemberDir(scratchDirectory(t))
   await storeCas(memberDir, { ca: { cert: ca.cert, key }, clusterCa: undefined })
   return memberDir
 }

@@ -18,7 +18,7 @@ const endpoints = ['https://a:2379', 'https://b:2379']
 const spec = { name: 'app', hasCommonName: true, ttlMs: 3_600_000, ca, trustBundle: ca.cert, endpoints }
 
 t.test('writes a client-only certificate and an environment file that a shell can source', async t => {
-  const bundle = await writeClientBundle(join(t.testdir(), 'it\'s $HOME'), spec)
+  const bundle = await writeClientBundle(join(scratchDirectory(t), 'it\'s $HOME'), spec)
   const certificate = new X509Certificate(readFileSync(bundle.cert))
   t.equal(certificate.subject, 'CN=app')
   t.same([allowsUsage(certificate, 'client'), allowsUsage(certificate, 'server')], [true, false])
@@ -37,7 +37,7 @@ function isAcceptedEndpoint (url: string): boolean {
 }
 
 t.test('any endpoints that the command accepts read back unchanged, both in Lockkeeper and in a shell', async t => {
-  const directory = t.testdir()
+  const directory = scratchDirectory(t)
   const anyHost = fc.string({ unit: fc.constantFrom(...'a1.-_+~$,;=\'"ü'.split('')), minLength: 1, maxLength: 3 })
   const anyEndpoint = anyHost.map(host => `https://${host}:2379`).filter(isAcceptedEndpoint)
   await fc.assert(fc.asyncProperty(fc.array(anyEndpoint, { minLength: 1 }), async urls => {
@@ -49,7 +49,7 @@ t.test('any endpoints that the command accepts read back unchanged, both in Lock
 })
 
 t.test('renews a client after its CA was renewed', async t => {
-  const directory = t.testdir()
+  const directory = scratchDirectory(t)
   t.equal((await writeClientBundle(directory, spec)).hasCaChanged, false)
   const trustBundle = await reissueCa(spec.ca)
   const { ca, hasCaChanged } = await writeClientBundle(directory, { ...spec, trustBundle })
@@ -78,7 +78,7 @@ t.test('a rerun finishes a bundle that a power failure has interrupted', async t
 })
 
 t.test('a renewal that omits --no-common-name is refused', async t => {
-  const directory = t.testdir()
+  const directory = scratchDirectory(t)
   await writeClientBundle(directory, spec)
   await writeClientBundle(directory, { ...spec, hasCommonName: false })
   await writeClientBundle(directory, { ...spec, hasCommonName: false })

@@ -20,6 +20,7 @@ import type { KeyPairPaths } from '../../../../src/pki/files.ts'
 import { localNames } from '../../../../src/pki/leaf.ts'
 import { storeCas } from '../../../../src/pki/trust/member-store.ts'
 import { writeMemberFile } from '../../../support/member-file.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 import { joinPlatform } from '../fixtures.ts'
 
 const DAY_MS = 24 * 3_600_000
@@ -44,7 +45,7 @@ async function setUp (t: Test, ageDays: number) {
   await once(server, 'listening')
   t.teardown(() => server.close())
 
-  const memberDir = new MemberDir(t.testdir())
+  const memberDir = new MemberDir(scratchDirectory(t))
   const pkiDir = memberDir.join('pki')
   const files = { cert: join(pkiDir, 'etcd.crt'), key: join(pkiDir, 'etcd.key') }
   await storeCas(memberDir, { ca: { cert: ca.cert, key: undefined }, clusterCa: undefined })

@@ -23,6 +23,7 @@ import { freeUrl } from '../../../support/free-url.ts'
 import { startStubServer } from '../../../support/joiner.ts'
 import type { StubResponse } from '../../../support/joiner.ts'
 import { writeMemberFile } from '../../../support/member-file.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 import { joinPlatform } from '../fixtures.ts'
 
 const peerUrl = `http://127.0.0.1:${await findFreePort()}`
@@ -34,7 +35,7 @@ async function setUp (t: Test, responses: ReadonlyArray<StubResponse | 'abort'>)
   const controller = new AbortController()
   const abort = (): void => { controller.abort() }
   const { token, requests } = await startStubServer(t, responses.map(entry => entry === 'abort' ? abort : entry))
-  const dataDir = t.testdir()
+  const dataDir = scratchDirectory(t)
   const etcdEnvFile = join(dataDir, 'etcd.env')
   const events: JoinEvent[] = []
   const options: JoinOptions = {

@@ -5,6 +5,7 @@ import type { JoinOptions } from '../../../../src/member/join/context.ts'
 import { moveMemberAside } from '../../../../src/member/join/move-aside.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { readMemberFile } from '../../../../src/member/state/member-file.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 import { createMember, joinPlatform } from '../fixtures.ts'
 
 /** Nothing listens on this port. */
@@ -19,7 +20,7 @@ t.test('a member that is moved aside keeps its membership only under the same na
   }
   for (const [name, [options, memberId]] of Object.entries(cases)) {
     await t.test(name, async t => {
-      const memberDir = await createMember(new MemberDir(t.testdir()), { peerUrl: PEER_URL, secret: 'secret' })
+      const memberDir = await createMember(new MemberDir(scratchDirectory(t)), { peerUrl: PEER_URL, secret: 'secret' })
       const context = { memberDir, platform: joinPlatform(memberDir), extraFlags: parseExtraFlags([]) }
       const warnings: string[] = []
       const onEvent: JoinEventListener = event => { if (event.kind === 'warning') warnings.push(event.code) }

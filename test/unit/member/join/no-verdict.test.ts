@@ -6,6 +6,7 @@ import { MemberDir } from '../../../../src/member/state/directory.ts'
 import type { MemberFile } from '../../../../src/member/state/member-file.ts'
 import { checkCanRejoin } from '../../../../src/platforms/systemd/preflight/rejoin.ts'
 import { startStubServer } from '../../../support/joiner.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 
 const LIMITED = [429, { reason: 'TooManyRequests' }] as const
 
@@ -15,7 +16,7 @@ t.test('a joiner that is rate-limited keeps its preferred peer URL', async t => 
 })
 
 t.test('a rejoin without a verdict is refused, because the cluster may have no quorum', async t => {
-  const memberDir = new MemberDir(t.testdir())
+  const memberDir = new MemberDir(scratchDirectory(t))
   const member = { node: 'm2', peerUrl: 'https://m2:2380' } as MemberFile
   const context = { signal: new AbortController().signal, onEvent: () => undefined }
   for (const response of [LIMITED, [200, '<html>maintenance</html>'], [404, 'no such page']] as const) {
@@ -26,7 +27,7 @@ t.test('a rejoin without a verdict is refused, because the cluster may have no q
 })
 
 t.test('a rejoin is refused before any data is moved if the server refuses the token', async t => {
-  const memberDir = new MemberDir(t.testdir())
+  const memberDir = new MemberDir(scratchDirectory(t))
   const member = { phase: 'intended', node: 'm2', peerUrl: 'https://m2:2380' } as MemberFile
   const context = { signal: new AbortController().signal, onEvent: () => undefined }
   for (const reason of ['TokenExhausted', 'WrongNode', 'WrongRole']) {
@@ -37,7 +38,7 @@ t.test('a rejoin is refused before any data is moved if the server refuses the t
 })
 
 t.test('a rejoin suggests lost quorum only if the server reports that', async t => {
-  const memberDir = new MemberDir(t.testdir())
+  const memberDir = new MemberDir(scratchDirectory(t))
   const member = { phase: 'intended', node: 'm2', peerUrl: 'https://m2:2380' } as MemberFile
   const context = { signal: new AbortController().signal, onEvent: () => undefined }
   const cases = [[429, 'TooManyRequests'], [503, 'TokenStoreUnavailable'], [503, 'NoQuorum']] as const

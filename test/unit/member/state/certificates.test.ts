@@ -10,6 +10,7 @@ import { hasCaKeys, locateMemberCas } from '../../../../src/pki/trust/layout.ts'
 import { storeCas } from '../../../../src/pki/trust/member-store.ts'
 import { createClusterPki } from '../../../../src/pki/trust/pki-dir.ts'
 import { listCrashStates } from '../../../support/flushes.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 import { loadPki } from '../fixtures.ts'
 
 const SAME_ID = { hasSameClusterId: true }
@@ -17,7 +18,7 @@ const OTHER_ID = { hasSameClusterId: false }
 const NO_CAS = { ca: undefined, clusterCa: undefined }
 
 t.test('a server loads the cluster\'s CAs from a member that received the CA keys', async t => {
-  const memberDir = new MemberDir(t.testdir())
+  const memberDir = new MemberDir(scratchDirectory(t))
   const { etcdCa, clusterCa } = await createClusterPki()
   t.notOk(hasCaKeys(memberDir))
 
@@ -54,7 +55,7 @@ t.test('stored CA keys stay in use only for the cluster that granted them', asyn
 })
 
 t.test('keeps the CA key during recovery from data loss, but not on a new join', async t => {
-  const memberDir = new MemberDir(t.testdir())
+  const memberDir = new MemberDir(scratchDirectory(t))
   const files = locateMemberCas(memberDir).etcd
   const ca = await createCa('etcd-ca')
   const withoutKey = { ca: { cert: ca.cert, key: undefined }, clusterCa: undefined }
@@ -85,7 +86,7 @@ t.test('a CA that the operator has put in the member\'s directory for --cert-dir
 })
 
 t.test('a power failure loses no key that is being granted again', async t => {
-  const memberDir = new MemberDir(t.testdir())
+  const memberDir = new MemberDir(scratchDirectory(t))
   const { etcdCa, clusterCa } = await createClusterPki()
   const store = async (): Promise<void> => { await replaceCas(memberDir, { ca: etcdCa, clusterCa }, OTHER_ID) }
   await store()
@@ -100,7 +101,7 @@ t.test('a move to another cluster loses no old key in a power failure, and a rer
   const grants = { 'without a CA': NO_CAS, 'with keys': { ca: present.etcdCa, clusterCa: present.clusterCa } }
   for (const [name, grant] of Object.entries(grants)) {
     await t.test(name, async t => {
-      const memberDir = new MemberDir(t.testdir())
+      const memberDir = new MemberDir(scratchDirectory(t))
       await storeCas(memberDir, { ca: former.etcdCa, clusterCa: former.clusterCa })
       const move = async (dir: MemberDir): Promise<void> => { await replaceCas(dir, grant, OTHER_ID) }
       for (const path of await listCrashStates(t, memberDir.path, async () => move(memberDir))) {

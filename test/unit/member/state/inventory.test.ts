@@ -6,7 +6,7 @@ import { listMemberDirs, readInventory, selectActiveMember } from '../../../../s
 import type { HostMember } from '../../../../src/member/state/inventory.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 import { writeMemberFile } from '../../../support/member-file.ts'
-import { temporaryDirectory } from '../../../support/server.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 
 const member: AdmittedMember = {
   node: 'm2',
@@ -23,7 +23,7 @@ const select = async (dataDir: string): Promise<HostMember | undefined> =>
 
 t.test('finds a member in the server\'s or the default data directory', async t => {
   for (const memberDir of ['lockkeeper/member', 'lockkeeper/members/m2']) {
-    const root = await temporaryDirectory(t)
+    const root = scratchDirectory(t)
     await writeMemberFile(new MemberDir(join(root, memberDir)), { ...member, phase: 'started' })
     t.match(await select(join(root, 'lockkeeper')),
       { memberDir: { path: join(root, memberDir) } })
@@ -31,7 +31,7 @@ t.test('finds a member in the server\'s or the default data directory', async t 
 })
 
 t.test('prefers a member that has rejoined to one that has lost its data', async t => {
-  const dataDir = await temporaryDirectory(t)
+  const dataDir = scratchDirectory(t)
   const rejoinedDir = join(dataDir, 'members', 'm2')
   for (const dir of [join(dataDir, 'member'), rejoinedDir]) await writeMemberFile(new MemberDir(dir), member)
   const walDir = join(rejoinedDir, 'etcd', 'member', 'wal')
@@ -44,13 +44,13 @@ t.test('only the default data directory leads to the member of etcd.service', as
   const listPaths = (dataDir: string): string[] => listMemberDirs(dataDir).map(({ path }) => path)
   t.ok(listPaths('/var/lib/lockkeeper').includes('/var/lib/etcd'))
   t.same(listPaths('/var/lib/lockeeper'), ['/var/lib/lockeeper/member'])
-  const root = await temporaryDirectory(t)
+  const root = scratchDirectory(t)
   await writeMemberFile(new MemberDir(join(root, 'etcd')), member)
   t.equal(await select(join(root, 'lockkeeper')), undefined)
 })
 
 t.test('an unreadable member does not hide the others', async t => {
-  const dataDir = await temporaryDirectory(t)
+  const dataDir = scratchDirectory(t)
   await mkdir(join(dataDir, 'members', 'a', 'member.json'), { recursive: true })
   await writeMemberFile(new MemberDir(join(dataDir, 'members', 'b')), member)
   t.match((await readInventory(dataDir)).entries,
@@ -58,14 +58,14 @@ t.test('an unreadable member does not hide the others', async t => {
 })
 
 t.test('a server does not choose between members of different clusters', async t => {
-  const dataDir = await temporaryDirectory(t)
+  const dataDir = scratchDirectory(t)
   await writeMemberFile(new MemberDir(join(dataDir, 'members', 'a')), member)
   await writeMemberFile(new MemberDir(join(dataDir, 'members', 'b')), { ...member, clusterId: 'd' })
   await t.rejects(select(dataDir), { code: 'MemberAmbiguous' })
 })
 
 t.test('a member\'s own directory leads to that member alone, and to its node\'s server', async t => {
-  const serverDir = await temporaryDirectory(t)
+  const serverDir = scratchDirectory(t)
   const paths = [join(serverDir, 'member'), join(serverDir, 'members', 'a')]
   for (const path of paths) await writeMemberFile(new MemberDir(path), member)
   for (const path of paths) {

@@ -10,12 +10,13 @@ import type { AdmittedMember } from '../../../../src/member/state/member-file.ts
 import { readWalMetadata } from '../../../../src/member/storage/wal.ts'
 import { startMember } from '../../../support/etcd.ts'
 import { writeMemberFile } from '../../../support/member-file.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 
 const URLS = { peerUrl: 'https://10.0.0.1:2380', clientUrl: 'https://10.0.0.1:2379' }
 const MEMBER: AdmittedMember = { node: 'm1', ...URLS, phase: 'joined', memberId: 'a1', clusterId: 'c1' }
 
 t.test('reads back the names and URLs that adopted members have', async t => {
-  const dir = new MemberDir(t.testdir())
+  const dir = new MemberDir(scratchDirectory(t))
   for (const fields of [
     { node: 'ip-10-0-0-1.eu-west-1.compute.internal' }, { node: 'Infra_0 (zürich)' },
     { peerUrl: 'http://[fd00::1]:2380', clientUrl: 'unixs://localhost:2379' }, { memberId: 'ffffffffffffffff' },
@@ -27,7 +28,7 @@ t.test('reads back the names and URLs that adopted members have', async t => {
 })
 
 t.test('ignores a state file with an invalid field', async t => {
-  const dir = new MemberDir(t.testdir())
+  const dir = new MemberDir(scratchDirectory(t))
   for (const fields of [
     { memberId: 'a1\0ExecCondition=+/x' }, { memberId: 'a1\n' }, { clusterId: '$(id)' }, { node: 'm1\nRun this' },
     { node: 'x'.repeat(5_000) }, { phase: 'other' }, { peerUrl: 'https://10.0.0.1\n:2380' }, { clientUrl: 'none' },
@@ -49,7 +50,7 @@ t.test('takes the IDs that a state file lacks from etcd\'s data', async t => {
 })
 
 t.test('etcd\'s data decides the IDs of a member that has run, whatever started it', async t => {
-  const dir = new MemberDir(t.testdir())
+  const dir = new MemberDir(scratchDirectory(t))
   const etcd = await startMember(t, { name: 'm1', dataDir: dir.join('etcd') })
   await etcd.ready()
   await etcd.stop()
@@ -74,14 +75,14 @@ t.test('etcd\'s data decides the IDs of a member that has run, whatever started 
 })
 
 t.test('keeps the previous state rather than write a file that it would ignore', async t => {
-  const dir = new MemberDir(t.testdir())
+  const dir = new MemberDir(scratchDirectory(t))
   await writeMemberFile(dir, MEMBER)
   await t.rejects(writeMemberFile(dir, { ...MEMBER, node: 'm\n1' }), { message: /cannot write/ })
   t.same(await readMemberFile(dir), MEMBER)
 })
 
 t.test('does not block on a FIFO or a device', async t => {
-  const dir = new MemberDir(t.testdir())
+  const dir = new MemberDir(scratchDirectory(t))
   execFileSync('mkfifo', ['member.json', 'cluster.json', 'fenced.json'], { cwd: dir.path })
   t.equal(await readMemberFile(dir), undefined)
   t.same((await readClusterCache(dir)).servers, [])

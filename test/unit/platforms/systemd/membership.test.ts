@@ -8,6 +8,7 @@ import { createCa } from '../../../../src/pki/certificates.ts'
 import { storeCas } from '../../../../src/pki/trust/member-store.ts'
 import { restoreMemberDir, snapshotMemberDir } from '../../../../src/platforms/systemd/steps/membership.ts'
 import { listCrashStates } from '../../../support/flushes.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 
 type Files = Record<string, string>
 
@@ -39,7 +40,7 @@ const LAYOUTS: Record<string, Files> = {
 
 for (const [name, files] of Object.entries(LAYOUTS)) {
   t.test(`deletes a new member's files and restores ${name}`, async t => {
-    const directory = new MemberDir(t.testdir())
+    const directory = new MemberDir(scratchDirectory(t))
     write(directory.path, files)
     const snapshot = await snapshotMemberDir(directory)
     await moveDataAside(snapshot.etcdDir)
@@ -57,7 +58,7 @@ t.test('keeps existing backups', async t => {
 
 t.test('keeps the data that an existing member wrote in the meantime', async t => {
   for (const data of [{}, { 'etcd/member/wal/0.wal': 'old' }]) {
-    const directory = new MemberDir(t.testdir())
+    const directory = new MemberDir(scratchDirectory(t))
     write(directory.path, { ...memberFiles('1'), ...data })
     const snapshot = await snapshotMemberDir(directory)
     write(directory.path, { 'etcd/member/wal/0.wal': 'new' })
@@ -67,7 +68,7 @@ t.test('keeps the data that an existing member wrote in the meantime', async t =
 })
 
 t.test('a rollback removes the temporary file of a write that it has interrupted', async t => {
-  const directory = new MemberDir(t.testdir())
+  const directory = new MemberDir(scratchDirectory(t))
   const snapshot = await snapshotMemberDir(directory)
   writeFileSync(directory.join('served.json.lockkeeper-new-352f30a8'), '')
   writeFileSync(directory.join('etcd.env.new'), '')
@@ -76,7 +77,7 @@ t.test('a rollback removes the temporary file of a write that it has interrupted
 })
 
 t.test('a power failure during a rollback loses no CA key that the join has renamed', async t => {
-  const memberDir = new MemberDir(t.testdir())
+  const memberDir = new MemberDir(scratchDirectory(t))
   const ca = await createCa('etcd-ca')
   await storeCas(memberDir, { ca, clusterCa: undefined })
   const snapshot = await snapshotMemberDir(memberDir)

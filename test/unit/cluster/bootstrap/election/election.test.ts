@@ -22,7 +22,7 @@ import { LockkeeperError } from '../../../../../src/lib/errors.ts'
 import { findFreePort } from '../../../../../src/member/etcd/free-port.ts'
 import { createCa, issueCertificate } from '../../../../../src/pki/certificates.ts'
 import { collectMalformedFiles } from '../../../../support/malformed-files.ts'
-import { temporaryDirectory } from '../../../../support/server.ts'
+import { scratchDirectory } from '../../../../support/scratch.ts'
 import { until } from '../../../../support/until.ts'
 
 const { signal } = new AbortController()
@@ -143,7 +143,7 @@ t.test('two hosts elect the lower one, and the other says for whom it waits', as
 })
 
 t.test('a ballot survives a restart, but not a copy to another host', async t => {
-  const directory = await temporaryDirectory(t)
+  const directory = scratchDirectory(t)
   const read = async (name = 'a'): Promise<unknown> => (await openBallot(directory, TERMS.electionId, name)).read()
   const ballot = { diskId: randomId(), role: 'withdrawn', promise: randomId() } as const
   const store = await openBallot(directory, TERMS.electionId, 'a')
@@ -157,7 +157,7 @@ t.test('a ballot survives a restart, but not a copy to another host', async t =>
 })
 
 t.test('a ballot survives a new name only on the same machine, and in the same directory', async t => {
-  const root = await temporaryDirectory(t)
+  const root = scratchDirectory(t)
   const open = async (directory: string, name: string, uuid: string): Promise<BallotStore> => {
     await writeFile(join(root, 'uuid'), uuid)
     return openBallot(join(root, directory), TERMS.electionId, name, join(root, 'uuid'))
@@ -174,7 +174,7 @@ t.test('a ballot survives a new name only on the same machine, and in the same d
 })
 
 t.test('a host whose ballot is damaged only joins', async t => {
-  const directory = await temporaryDirectory(t)
+  const directory = scratchDirectory(t)
   await writeFile(ballotPath(directory), '{"diskId":')
   const warnings = collectMalformedFiles()
   t.has((await openBallot(directory, TERMS.electionId)).read(), { role: 'joiner' })

@@ -23,6 +23,7 @@ import { writeMemberFile } from '../../../../support/member-file.ts'
 import { createRawClient } from '../../../../support/raw-client.ts'
 import { joinPlatform } from '../../fixtures.ts'
 import { collectMalformedFiles } from '../../../../support/malformed-files.ts'
+import { scratchDirectory } from '../../../../support/scratch.ts'
 
 const QUOTA = 'quota-backend-bytes'
 const METRICS_PORT = 'etcd-metrics-port'
@@ -31,7 +32,7 @@ const BINARY = { path: '/usr/bin/etcd', version: MIN_ETCD_VERSION, source: 'path
 
 /** Sets up a service's member that has run with the given settings. */
 async function setUp (t: Test, settings: Settings, state: Partial<AdmittedMember> = {}) {
-  const memberDir = new MemberDir(t.testdir())
+  const memberDir = new MemberDir(scratchDirectory(t))
   const etcdEnvFile = memberDir.join('start.env')
   const events: JoinEvent[] = []
   const onEvent = (event: JoinEvent): void => { events.push(event) }
