@@ -40,6 +40,16 @@ function databaseSeries (size: number, inUse: number): Record<string, string> {
   }
 }
 
+/** Returns the series of three voters, of which some are down, and one of those is in maintenance. */
+function maintenanceSeries (downCount: number): Record<string, string> {
+  return {
+    'lockkeeper_failure_tolerance': `${1 - downCount}x10`,
+    'lockkeeper_members{role="voter",health="healthy"}': `${3 - downCount}x10`,
+    'lockkeeper_members{role="voter",health="down"}': `${downCount}x10`,
+    'lockkeeper_members_in_maintenance{role="voter",health="down"}': '1x10'
+  }
+}
+
 const cases: readonly AlertCase[] = [
   ['LockkeeperDatabaseAlmostFull', 'firing', 3, databaseSeries(80, 20)],
   ['LockkeeperDatabaseAlmostFull', 'firing', 3, databaseSeries(95, 95)],
@@ -71,6 +81,16 @@ const cases: readonly AlertCase[] = [
     'lockkeeper_members{role="voter",health="healthy"}': '1x10'
   }],
   ['LockkeeperMemberDown', 'firing', 8, { 'lockkeeper_members{role="voter",health="unreachable"}': '1x10' }],
+  ['LockkeeperMemberDown', 'inactive', 8, maintenanceSeries(1)],
+  ['LockkeeperMemberDown', 'firing', 8, maintenanceSeries(2)],
+  ['LockkeeperMemberDown', 'firing', 8, {
+    'lockkeeper_members{role="voter",health="down"}': '1x10',
+    'lockkeeper_members_in_maintenance{role="voter",health="healthy"}': '1x10'
+  }],
+  ['LockkeeperNoFailureTolerance', 'inactive', 8, maintenanceSeries(1)],
+  ['LockkeeperNoFailureTolerance', 'firing', 8, maintenanceSeries(2)],
+  ['LockkeeperMaintenanceOverdue', 'inactive', 59, { lockkeeper_maintenance_start_timestamp_seconds: '0x70' }],
+  ['LockkeeperMaintenanceOverdue', 'firing', 62, { lockkeeper_maintenance_start_timestamp_seconds: '0x70' }],
   ['LockkeeperJoinStuck', 'firing', 20, { lockkeeper_join_lock_acquired_timestamp_seconds: '1x30' }],
   ['LockkeeperJoinStuck', 'inactive', 20, { lockkeeper_join_lock_acquired_timestamp_seconds: '0x30' }],
   ['LockkeeperFrequentEvictions', 'firing', 59, { 'lockkeeper_join_steps_total{step="evicted"}': '0+1x60' }],

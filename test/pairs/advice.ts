@@ -30,7 +30,7 @@ async function upgrade ({ operator, argument }: Advised): Promise<void> {
   for (const host of operator.site.members.filter(({ config }) => config.release === 'previous')) {
     host.config.release = 'current'
     await operator.restart(host)
-    await operator.run(host, argument)
+    if (argument !== '') await operator.run(host, argument)
   }
 }
 
@@ -64,6 +64,7 @@ export const ADVICE: readonly Advice[] = [
     isWanted: hasMemberOff,
     follow: async ({ operator }) => operator.boot(operator.site.members)
   },
+  { pattern: /`lockkeeper (maintenance end \w+)`/, follow: runAsPrinted },
   {
     pattern: /lockkeeper member remove|remove it/,
     isWanted: async ({ operator }) => (await listLostMembers(operator.site)).length > 0,
@@ -82,6 +83,7 @@ export const ADVICE: readonly Advice[] = [
     follow: async ({ host, argument }) => host.mustRun(`rm --recursive ${argument}`)
   },
   { pattern: /Upgrade them, and run `lockkeeper (member sync)` there/, follow: upgrade },
+  { pattern: /Upgrade every server first/, follow: upgrade },
   {
     pattern: /`lockkeeper (?:status|doctor)`/,
     isWanted: ({ isRefusal }) => isRefusal,

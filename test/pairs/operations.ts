@@ -95,6 +95,14 @@ export const OPERATIONS = {
 
   'defrag': async operator => operator.run(operator.site.node, 'defrag'),
 
+  async 'maintenance' (operator) {
+    const { node } = operator.site
+    await operator.run(node, 'maintenance begin --timeout=15s')
+    await node.switchOff()
+    await operator.boot([node])
+    await operator.run(node, 'maintenance end --timeout=1m')
+  },
+
   async 'kill-and-restart' (operator) {
     const { site } = operator
     const hosts = site.hosts.filter(({ isOn }) => isOn)

@@ -36,6 +36,7 @@ export const STATES = {
     }
   },
   'paused': { change: async (operator, first) => operator.run(first, 'pause --yes') },
+  'maintenance': { change: async (operator, _first, _second, third) => operator.run(third, 'maintenance begin') },
   'member-down': { change: async (_operator, _first, _second, third) => third.switchOff() },
   'member-removed': {
     async change (operator, first, _second, third) {

@@ -126,6 +126,11 @@ export function lockHeldFor (node: string, createRevision = 5n): NonNullable<Clu
   return { value: { node, peerAddress: fakePeerUrl(node), replica: 'r1', since: '' }, createRevision }
 }
 
+/** Returns the fields of a view in which it is the turn of `member` to be down. */
+export function inMaintenance ({ id }: ObservedMember, since = ''): Pick<ClusterView, 'maintenance'> {
+  return { maintenance: { memberId: id, user: 'ops@m1', reason: 'new disk', since, modRevision: 7n } }
+}
+
 /** Builds a join request without a token or secret. */
 export function request (node: string, overrides: Partial<JoinRequest> = {}): JoinRequest {
   return { node, peerUrl: fakePeerUrl(node), peerAddress: fakePeerUrl(node), ...overrides }

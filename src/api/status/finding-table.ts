@@ -191,7 +191,7 @@ export const FINDINGS = {
   },
   MemberInMaintenance: {
     severity: 'warning',
-    meaning: 'A member is down during its [maintenance](runbooks.md#patch-or-reboot-the-hosts).'
+    meaning: 'A member is in [maintenance](runbooks.md#patch-or-reboot-the-hosts).'
   },
   MaintenanceOverdue: {
     severity: 'warning',

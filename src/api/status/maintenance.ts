@@ -20,24 +20,22 @@ export function formatMaintenance ({ user, reason, since }: MaintenanceStatus): 
   return `since ${since.replace(/\.\d+Z$/, 'Z')}, by ${user}: ${reason}`
 }
 
-/** Reports a member in maintenance once its turn is overdue, or in place of the finding that it is down. */
+/** Reports the member in maintenance. That takes the place of any finding that it is down. */
 export function diagnoseMaintenance (view: ClusterView, nowMs: number): Finding[] {
   const { maintenance } = view
   const member = view.members.find(candidate => isInMaintenance(view, candidate))
   if (maintenance === undefined || member === undefined) return []
   const label = formatMember(member)
   const id = hexId(member.id)
-  const details = formatMaintenance(maintenance)
   const isOverdue = nowMs - (parseTimestamp(maintenance.since) ?? -Infinity) >= OVERDUE_AFTER_MS
   if (isOverdue) {
     const remediation = member.ready
       ? `If the work is done, run \`lockkeeper maintenance end ${id}\`.`
       : `Start the member, and run \`lockkeeper maintenance end ${id}\`. If it is permanently lost, run ` +
         `\`lockkeeper member remove ${id}\`.`
-    return [createFinding('MaintenanceOverdue', `${label} has been in maintenance for over an hour, ${details}.`,
-      remediation)]
+    const message = `${label} has been in maintenance for over an hour, ${formatMaintenance(maintenance)}.`
+    return [createFinding('MaintenanceOverdue', message, remediation)]
   }
-  if (member.ready) return []
-  return [createFinding('MemberInMaintenance', `${label} is ${member.health}, and in maintenance ${details}.`,
-    `Once it has started again, run \`lockkeeper maintenance end ${id}\`.`)]
+  return [createFinding('MemberInMaintenance', `${label} is in maintenance, and counts as down until that ends.`,
+    `Once the work is done and the member is running, run \`lockkeeper maintenance end ${id}\`.`)]
 }

@@ -1,0 +1,77 @@
+/** Reboots three hosts with the playbook while a client writes, and has an installer take turns with a maintenance. */
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import t from 'tap'
+import { runPlaybook, writeInventory } from '../../support/ansible.ts'
+import { buildExecutable, REPO_ROOT } from '../../support/executable.ts'
+import { bootMachines, FIND_ETCD, readMachineStatus } from '../../support/machines.ts'
+import type { Machine } from '../../support/machines.ts'
+import { followRunbook } from '../../support/runbook.ts'
+import { temporaryDirectory } from '../../support/server.ts'
+import { until } from '../../support/until.ts'
+import { copyPrograms, installCluster } from '../power-loss/cluster.ts'
+import type { Trio } from '../power-loss/cluster.ts'
+import { ETCDCTL } from '../restore/helpers.ts'
+
+const MAX_GAP_MS = 1_000
+const PLAY_TIMEOUT_MS = 600_000
+
+buildExecutable()
+const [client, ...hosts] = await bootMachines(t, 4) as [Machine, ...Trio]
+const [first, second] = hosts
+for (const host of hosts) await copyPrograms(host)
+const ledger = await installCluster(hosts)
+const directory = await temporaryDirectory(t)
+const inventory = await writeInventory(directory, hosts)
+
+/** Boots a host once its systemd has exited. The machines share a kernel, so it also needs a new boot ID. */
+async function powerOnAfterShutdown (host: Machine): Promise<void> {
+  const hasExited = async (): Promise<boolean> => (await host.run('true')).code !== 0
+  await until(`${host.name} has shut down`, hasExited, PLAY_TIMEOUT_MS)
+  await host.reboot()
+  await host.mustRun('id=/proc/sys/kernel/random; cat $id/uuid > /run/boot-id && mount --bind /run/boot-id $id/boot_id')
+  await writeInventory(directory, hosts)
+}
+
+await t.test('the playbook reboots every host, and the client loses no write and never waits a second', async t => {
+  await first.mustRun('lockkeeper cert issue app --out client')
+  for (const name of ['ca.crt', 'client.crt', 'client.key']) {
+    await writeFile(join(directory, name), await first.mustRun(`cat client/${name}`))
+  }
+  const writer = [process.execPath, '--import=tsx', join(REPO_ROOT, 'test', 'support', 'steady-writer.ts')]
+  const writing = client.exec([...writer, directory, ...hosts.map(({ address }) => address)])
+  const listKeys = async (): Promise<string> => first.mustRun(`${ETCDCTL} get --prefix --keys-only /steady/`)
+  try {
+    await until('the client writes', async () => await listKeys() !== '')
+    await Promise.all([runPlaybook('reboot.yml', inventory), ...hosts.map(powerOnAfterShutdown)])
+  } finally {
+    await writeFile(join(directory, 'stop'), '')
+  }
+
+  const writes = (await writing).trim().split('\n').map(line => line.split(' '))
+  const timesMs = writes.map(([, timeMs]) => Number(timeMs))
+  const gapMs = Math.max(...timesMs.slice(1).map((timeMs, index) => timeMs - timesMs[index]!))
+  t.ok(gapMs <= MAX_GAP_MS, `the longest gap between ${writes.length} writes is ${Math.round(gapMs)} ms`)
+  const stored = new Set((await listKeys()).split('\n'))
+  t.same(writes.filter(([key = '']) => !stored.has(key)), [], 'no write is lost')
+  for (const host of hosts) await ledger.audit(host)
+  t.has(await readMachineStatus(first), { failureTolerance: 1 })
+})
+
+await t.test('an installer waits for another host\'s turn, but not for its own', async t => {
+  const restart = 'lockkeeper install member -- --log-level=warn'
+  const readPids = async (): Promise<string[]> => Promise.all(hosts.map(async host => host.mustRun(FIND_ETCD)))
+  const oldPids = await readPids()
+  const listRestarted = async (): Promise<boolean[]> => (await readPids()).map((pid, index) => pid !== oldPids[index])
+  const begin = { 'On the host, before it goes down': [first], 'On the host, once it is back': [] }
+  await followRunbook('runbooks.md', 'Patch or reboot the hosts', begin)
+  const waiting = second.run(`${restart} > install.log 2>&1`)
+  await until('the installer waits', async () => second.check('grep --quiet "is in maintenance" install.log'))
+  await first.mustRun(restart)
+  t.same(await listRestarted(), [true, false, false])
+
+  const end = { 'On the host, before it goes down': [], 'On the host, once it is back': [first] }
+  await followRunbook('runbooks.md', 'Patch or reboot the hosts', end)
+  t.has(await waiting, { code: 0 })
+  t.same(await listRestarted(), [true, true, false])
+})
