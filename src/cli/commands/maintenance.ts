@@ -23,7 +23,8 @@ import type { TargetedFlags } from '../target.ts'
 
 const MEMBER_ARGUMENT = ['[member]', 'member name or ID (default: this host\'s member)'] as const
 const REPLICA_ID = 'command line'
-const STATUS_HINT = 'Run `lockkeeper status` on a host whose member is running'
+const STATUS_HINT = 'Run `lockkeeper status`'
+const UNREACHABLE_HINT = 'If this host\'s member is down, run this command on another host, with the member\'s name'
 
 interface WaitFlags extends TargetedFlags {
   /** In milliseconds. */
@@ -162,7 +163,8 @@ async function selectMember ({ node }: Cluster, view: ClusterView, nameOrId?: st
 function toError (failure: string, { kind, reason: code, detail }: Wait | Refusal, hint?: string): LockkeeperError {
   const message = `${failure}: ${detail}`
   if (kind === 'refuse') return new RefusedError(message, { code, hint })
-  return new LockkeeperError(message, { code, hint: hint ?? STATUS_HINT })
+  const defaultHint = code === 'EtcdUnreachable' ? UNREACHABLE_HINT : STATUS_HINT
+  return new LockkeeperError(message, { code, hint: hint ?? defaultHint })
 }
 
 function print (message: string): void {
