@@ -1,6 +1,7 @@
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import type { Test } from 'tap'
 import type { TokenSpec } from '../../../../src/api/tokens/store.ts'
 import { requireOpenWindow } from '../../../../src/cluster/bootstrap/bootstrap.ts'
 import type { BootstrapWindow } from '../../../../src/cluster/bootstrap/election/rules.ts'
@@ -8,14 +9,21 @@ import { readSeed } from '../../../../src/cluster/bootstrap/pki-dir.ts'
 import {
   createPreShared, preSharedPath, readPreShared, toBootstrapWindow
 } from '../../../../src/cluster/bootstrap/pre-shared.ts'
-import { createCa } from '../../../../src/pki/certificates.ts'
+import { createCa, generateLeafKey } from '../../../../src/pki/certificates.ts'
 import { writePair } from '../../../../src/pki/files.ts'
-import { clusterCaFiles } from '../../../../src/pki/trust/layout.ts'
+import { clusterCaFiles, serviceAccountFiles } from '../../../../src/pki/trust/layout.ts'
 import { listCrashStates, listTree } from '../../../support/flushes.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
 const URL = 'https://etcd.example.com:9443'
 const SPEC = { role: 'controller', ttlMs: 3_600_000, caKeys: true } as const
+
+/** Creates a directory with a service account key, so that `readSeed` does not generate an RSA key at each call. */
+async function createPkiDir (t: Test): Promise<string> {
+  const pkiDir = scratchDirectory(t)
+  await writeFile(serviceAccountFiles(pkiDir).key, await generateLeafKey())
+  return pkiDir
+}
 
 t.test('tokens that are made at the same time share their CAs, and no secret is stored', async t => {
   const pkiDir = join(scratchDirectory(t), 'pki')
@@ -46,7 +54,7 @@ t.test('creates no CA beside one that lacks its key', async t => {
 })
 
 t.test('refuses tokens that could not lead a joiner to the new cluster', async t => {
-  const pkiDir = scratchDirectory(t)
+  const pkiDir = await createPkiDir(t)
   await createPreShared(pkiDir, URL, SPEC)
   await t.rejects(createPreShared(pkiDir, 'https://other:9443', SPEC), /not https:\/\/other/)
   await t.rejects(readSeed(pkiDir, { 'external-url': 'https://other:9443' }), /not https:\/\/other/)
@@ -57,7 +65,7 @@ t.test('refuses tokens that could not lead a joiner to the new cluster', async t
 })
 
 t.test('refuses to bootstrap once every token has expired', async t => {
-  const pkiDir = scratchDirectory(t)
+  const pkiDir = await createPkiDir(t)
   await createPreShared(pkiDir, URL, { ...SPEC, ttlMs: -1 })
   await t.rejects(readSeed(pkiDir, {}), { code: 'TokenExpired' })
   await createPreShared(pkiDir, URL, SPEC)
@@ -74,7 +82,7 @@ t.test('a rerun finishes the CAs that a power failure has interrupted', async t 
 })
 
 t.test('a directory keeps its deadline, until a new one is given or its tokens have expired', async t => {
-  const pkiDir = scratchDirectory(t)
+  const pkiDir = await createPkiDir(t)
   async function remainingMinutes (spec: TokenSpec, bootstrapForMs?: number): Promise<number> {
     const { window } = await createPreShared(pkiDir, URL, spec, bootstrapForMs)
     return Math.ceil((window.closesAtMs - Date.now()) / 600_000) * 10

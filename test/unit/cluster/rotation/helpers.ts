@@ -1,4 +1,6 @@
 /** The member directories of a cluster that rotates its CAs, with an etcd in memory. */
+import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import type { EtcdConnection } from '../../../../src/etcd/connect.ts'
 import { hexId, memberId, ok } from '../../../../src/lib/etcd.ts'
 import type { Member, Store } from '../../../../src/lib/etcd.ts'
@@ -58,6 +60,30 @@ export interface TestNode {
   readonly renew: () => Promise<unknown>
 }
 
+interface SavedEntry {
+  readonly name: string
+  readonly mode: number
+  /** Undefined for a directory. */
+  readonly content: Buffer | undefined
+}
+
+/** The files of each new member, by its number. Copying them is much faster than issuing the certificates again. */
+const savedTrees = new Map<number, readonly SavedEntry[]>()
+
+function readTree (directory: string): SavedEntry[] {
+  return readdirSync(directory, { recursive: true, encoding: 'utf8' }).sort().map(name => {
+    const stats = statSync(join(directory, name))
+    return { name, mode: stats.mode, content: stats.isDirectory() ? undefined : readFileSync(join(directory, name)) }
+  })
+}
+
+function writeTree (directory: string, entries: readonly SavedEntry[]): void {
+  for (const { name, mode, content } of entries) {
+    if (content === undefined) mkdirSync(join(directory, name), { mode })
+    else writeFileSync(join(directory, name), content, { mode })
+  }
+}
+
 /** Creates a member with the old CAs, and certificates from those. */
 export async function createNode (t: Teardown, number: number): Promise<TestNode> {
   const memberDir = new MemberDir(scratchDirectory(t))
@@ -75,11 +101,17 @@ export async function createNode (t: Teardown, number: number): Promise<TestNode
     server: { urls: [], ca: CLUSTER_CA.old.cert },
     etcd: { endpoint: 'https://127.0.0.1:1' }
   }
-  await writeMemberFile(memberDir, member)
-  await storeCas(memberDir, { ca: ETCD_CA.old, clusterCa: { ...CLUSTER_CA.old, saKey, saPub } })
   const renew = async (): Promise<unknown> =>
     renewCertificate(processPlatform(memberDir, 'run'), member, 'startup', assessAddressesLocally)
-  await renew()
+  const saved = savedTrees.get(number)
+  if (saved === undefined) {
+    await writeMemberFile(memberDir, member)
+    await storeCas(memberDir, { ca: ETCD_CA.old, clusterCa: { ...CLUSTER_CA.old, saKey, saPub } })
+    await renew()
+    savedTrees.set(number, readTree(memberDir.path))
+  } else {
+    writeTree(memberDir.path, saved)
+  }
   return { memberDir, member, rotation, renew }
 }
 

@@ -16,10 +16,11 @@ import { loadPki } from '../fixtures.ts'
 const SAME_ID = { hasSameClusterId: true }
 const OTHER_ID = { hasSameClusterId: false }
 const NO_CAS = { ca: undefined, clusterCa: undefined }
+const [former, present] = [await createClusterPki(), await createClusterPki()]
 
 t.test('a server loads the cluster\'s CAs from a member that received the CA keys', async t => {
   const memberDir = new MemberDir(scratchDirectory(t))
-  const { etcdCa, clusterCa } = await createClusterPki()
+  const { etcdCa, clusterCa } = present
   t.notOk(hasCaKeys(memberDir))
 
   await storeCas(memberDir, { ca: etcdCa, clusterCa })
@@ -87,7 +88,7 @@ t.test('a CA that the operator has put in the member\'s directory for --cert-dir
 
 t.test('a power failure loses no key that is being granted again', async t => {
   const memberDir = new MemberDir(scratchDirectory(t))
-  const { etcdCa, clusterCa } = await createClusterPki()
+  const { etcdCa, clusterCa } = present
   const store = async (): Promise<void> => { await replaceCas(memberDir, { ca: etcdCa, clusterCa }, OTHER_ID) }
   await store()
   for (const path of await listCrashStates(t, memberDir.path, store)) {
@@ -97,7 +98,6 @@ t.test('a power failure loses no key that is being granted again', async t => {
 })
 
 t.test('a move to another cluster loses no old key in a power failure, and a rerun leaves none in use', async t => {
-  const [former, present] = [await createClusterPki(), await createClusterPki()]
   const grants = { 'without a CA': NO_CAS, 'with keys': { ca: present.etcdCa, clusterCa: present.clusterCa } }
   for (const [name, grant] of Object.entries(grants)) {
     await t.test(name, async t => {
