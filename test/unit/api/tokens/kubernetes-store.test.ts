@@ -111,6 +111,8 @@ t.test('reports unavailable rather than unknown while Kubernetes is failing', as
   t.equal((await tokens.authenticate(TOKEN)).kind, 'unavailable', 'a controller token may have been deleted')
   t.equal((await tokens.confirm('abc123')).kind, 'unavailable')
   kubernetes.responseStatus = 0
+  const timeout = AbortSignal.timeout.bind(AbortSignal)
+  t.capture(AbortSignal, 'timeout', (ms: number) => timeout(kubernetes.responseStatus === 0 ? ms / 50 : ms))
   t.match(await tokens.authenticate(UNKNOWN_TOKEN), { kind: 'unavailable', message: /within 3 s/ })
   kubernetes.responseStatus = 200
   t.equal((await tokens.authenticate(UNKNOWN_TOKEN)).kind, 'unknown')
