@@ -7,7 +7,9 @@ import { VERSION } from '../../src/lib/version.ts'
 import { OPENAPI_FILE } from '../support/openapi.ts'
 
 const ROOT = join(import.meta.dirname, '..', '..')
-const GUIDES = readdirSync(join(ROOT, 'docs')).filter(name => name.endsWith('.md')).map(name => `docs/${name}`)
+const GUIDES = ['docs', 'deploy/helm/docs', 'deploy/helm/lockkeeper'].flatMap(dir => {
+  return readdirSync(join(ROOT, dir)).filter(name => name.endsWith('.md')).map(name => `${dir}/${name}`)
+})
 const ALL_PAGES = ['README.md', 'CONTRIBUTING.md', 'CHANGELOG.md', 'SECURITY.md', ...GUIDES]
 
 function readText (path: string): string {
@@ -114,10 +116,11 @@ t.test('every section that a message or a comment names is on the page that it g
     return readdirSync(join(ROOT, dir), { recursive: true, encoding: 'utf8' }).map(name => join(dir, name))
   })
   const references = files.filter(file => statSync(join(ROOT, file)).isFile()).flatMap(file => {
-    const matches = unwrapText(readText(file)).matchAll(/"([^"\n]+)" in (docs\/[\w-]+\.md)/g)
+    const matches = unwrapText(readText(file)).matchAll(/"([^"\n]+)" in ((?:deploy\/helm\/)?docs\/[\w-]+\.md)/g)
     return [...matches].map(([, heading = '', page = '']) => ({ file, heading, page }))
   })
   t.ok(references.length > 30)
+  t.ok(references.some(({ page }) => page.startsWith('deploy/helm/docs/')))
   t.same(references.filter(({ heading, page }) => !hasSection(page, heading)), [])
 })
 

@@ -1,4 +1,4 @@
-# Installs the chart with Argo CD. See docs/kubernetes-recipes.md.
+# Installs the chart with Argo CD. See deploy/helm/docs/recipes.md.
 apiVersion: argoproj.io/v1alpha1
 kind: Application
 metadata:

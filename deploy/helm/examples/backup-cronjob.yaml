@@ -1,4 +1,4 @@
-# Backs up the release `etcd` every six hours, and uploads the file with rclone. See docs/kubernetes-recipes.md.
+# Backs up the release `etcd` every six hours, and uploads the file with rclone. See deploy/helm/docs/recipes.md.
 # Set both images. It needs the Secret `etcd-backup`, whose rclone.conf has a remote named `backups`.
 apiVersion: batch/v1
 kind: CronJob

@@ -1,4 +1,4 @@
-# Exposes the release `etcd` outside the cluster. See docs/kubernetes-recipes.md.
+# Exposes the release `etcd` outside the cluster. See deploy/helm/docs/recipes.md.
 apiVersion: v1
 kind: Service
 metadata:

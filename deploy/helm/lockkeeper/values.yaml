@@ -1,4 +1,4 @@
-# README.md introduces this chart, and docs/kubernetes.md is its guide.
+# README.md introduces this chart, and deploy/helm/docs/guide.md is its guide.
 
 # The objects are named RELEASE-lockkeeper, or RELEASE-ALIAS in a subchart. `nameOverride` replaces the second part, and
 # `fullnameOverride` all of it. Neither can be changed after the installation.

@@ -170,7 +170,7 @@ export const FINDINGS = {
   ForeignData: {
     severity: 'error',
     meaning: 'This pod\'s volume has the member of another pod, or data of another etcd that was not imported, or ' +
-      'has changed since. See [Kubernetes](kubernetes.md#use-existing-volumes).'
+      'has changed since. See [Kubernetes](../deploy/helm/docs/guide.md#use-existing-volumes).'
   },
   SettingsLost: {
     severity: 'error',
@@ -349,7 +349,7 @@ export const FINDINGS = {
   },
   VotersShareNode: {
     severity: 'warning',
-    meaning: 'The failure of one [Kubernetes node](kubernetes.md#nodes) would cost the quorum.'
+    meaning: 'The failure of one [Kubernetes node](../deploy/helm/docs/guide.md#nodes) would cost the quorum.'
   },
   ExternalLearner: {
     severity: 'warning',

@@ -20,7 +20,7 @@ import type { Voter } from './rollout-rules.ts'
 const REPEAT_EVENT_MS = 5 * 60_000
 const MAX_KEY_LENGTH = 60
 /** A pod that cannot join stops the rollout that would raise the quota, and its old member blocks `defrag`. */
-const ALARM_HINT = 'If the database is full, see "The database is full" in docs/kubernetes.md'
+const ALARM_HINT = 'If the database is full, see "The database is full" in deploy/helm/docs/guide.md'
 
 /** The pod's own reasons, the server's and the joiner's. A newer server may send others, which are reported too. */
 type KnownReason = PodErrorCode | ReasonCode | TransientCode | 'NoLeader'

@@ -74,7 +74,7 @@ function createRemedies (pod: Pod): Remedies {
     replace: () => `first check with ${kubectl(`get pods --selector ${pod.selector}`)} that another pod is ready. ` +
       `Only then run ${formatReplacePod(pod)}, which deletes this pod's data and its backups`,
     recoverQuorum: 'raise the replica count if you have lowered it, or see "Recover from lost quorum" in ' +
-      'docs/kubernetes.md',
+      'deploy/helm/docs/guide.md',
     restartMembers: `run ${kubectl(`rollout restart statefulset/${pod.statefulSet}`)}`,
     stopNodes: `let those pods reach the Kubernetes API, or run ${kubectl('delete pod POD')} for each`,
     addFencedNodes: 'wait: pods rejoin by themselves'

@@ -3,7 +3,7 @@ import { hostname } from 'node:os'
 import { formatUrl, hostOrUrl, isInDomain } from '../../lib/net.ts'
 
 export const RECOVERY_HINT = 'If you have lowered `replicas`, raise it again. ' +
-  'If most volumes are lost, see "Recover from lost quorum" in docs/kubernetes.md'
+  'If most volumes are lost, see "Recover from lost quorum" in deploy/helm/docs/guide.md'
 
 export interface Pod {
   readonly name: string

@@ -1,5 +1,5 @@
 /**
- * Runs a real kube-apiserver and real Patroni clusters through the upgrades of docs/kubernetes-clients.md.
+ * Runs a real kube-apiserver and real Patroni clusters through the upgrades of deploy/helm/docs/clients.md.
  * KUBERNETES_APISERVER overrides the image of kube-apiserver. Patroni publishes none, so its tests need
  * KUBERNETES_PATRONI: an image with Patroni, PostgreSQL and a shell on its PATH, and a user with the ID 65532.
  */

@@ -1,4 +1,4 @@
-/** Runs the commands of docs/kubernetes-recipes.md against a release. Requires bash and jq. */
+/** Runs the commands of deploy/helm/docs/recipes.md against a release. Requires bash and jq. */
 import { randomBytes } from 'node:crypto'
 import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -16,8 +16,8 @@ const { repository, tag } = splitImage(IMAGE)
 export const TEST_VALUES = `--set=image.repository=${repository},image.tag=${tag},resources.requests.cpu=10m`
 
 /** Returns a guide's only code block that contains `text`. */
-export async function readBlock (text: string, page = 'kubernetes-recipes.md'): Promise<string> {
-  const guide = await readFile(join(REPO_ROOT, 'docs', page), 'utf8')
+export async function readBlock (text: string, page = 'recipes.md'): Promise<string> {
+  const guide = await readFile(join(REPO_ROOT, 'deploy/helm/docs', page), 'utf8')
   const blocks = [...guide.matchAll(/^```\w+\n(.*?)^```$/gms)].map(([, block = '']) => block)
   const [block, ...others] = blocks.filter(block => block.includes(text))
   if (block === undefined || others.length > 0) throw new Error(`the guide needs exactly one code block with ${text}`)

@@ -7,7 +7,7 @@ import { until } from '../../support/until.ts'
 import { RecipeRelease } from './guide.ts'
 import { etcdctl, listPods, RECOVERY_TIMEOUT_MS } from './release.ts'
 
-const GUIDE = 'kubernetes.md'
+const GUIDE = 'guide.md'
 
 /** Installs three members, and writes keys until etcd raises NOSPACE. */
 async function installFull (t: Test): Promise<RecipeRelease> {
@@ -53,7 +53,7 @@ for (const [lost, member, otherMember] of [['etcd-2', 'etcd-0', 'etcd-1'], ['etc
     const release = await installFull(t)
     await release.loseVolumes(lost)
     await release.waitForReason(lost, 'Alarm')
-    t.match(await release.kubectl(`events --for=pod/${lost}`), `"The database is full" in docs/${GUIDE}`)
+    t.match(await release.kubectl(`events --for=pod/${lost}`), `"The database is full" in deploy/helm/docs/${GUIDE}`)
 
     await follow(release, 'etcdFlags.quota-backend-bytes')
     await follow(release, '--now', commands => commands.replace('etcd-1 etcd-0', `${otherMember} ${member}`))

@@ -1,6 +1,6 @@
 /**
- * Runs the recipes in docs/kubernetes-recipes.md. Besides what release.ts requires, the cluster must be able to run the
- * image KUBERNETES_RCLONE, and this host must reach its node ports.
+ * Runs the recipes in deploy/helm/docs/recipes.md. Besides what release.ts requires, the cluster must be able to run
+ * the image KUBERNETES_RCLONE, and this host must reach its node ports.
  */
 import { readFile, writeFile } from 'node:fs/promises'
 import { get } from 'node:https'

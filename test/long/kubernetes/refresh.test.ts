@@ -1,4 +1,4 @@
-/** Follows "Refresh staging from production's backup" in docs/kubernetes.md. */
+/** Follows "Refresh staging from production's backup" in deploy/helm/docs/guide.md. */
 import t from 'tap'
 import { until } from '../../support/until.ts'
 import { readBlock, RecipeRelease } from './guide.ts'
@@ -9,7 +9,7 @@ t.test('staging is refreshed twice, and production keeps serving', async t => {
   await production.install()
   const staging = await RecipeRelease.create(t)
   await staging.install({ replicas: 3 })
-  const recipe = (await readBlock('production.tgz', 'kubernetes.md'))
+  const recipe = (await readBlock('production.tgz', 'guide.md'))
     .replaceAll('--namespace production', `--namespace ${production.namespace}`)
     .replaceAll('--namespace staging', `--namespace ${staging.namespace}`)
   const claim = await production.readClaim()
