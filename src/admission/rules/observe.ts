@@ -197,7 +197,8 @@ function isAlive (probe: Probe, hadData: boolean): boolean {
 
 /**
  * Reports whether a probe found the member ready to vote: it has the cluster's data and responds at its peer URL.
- * A response on the client port does not prove that the other members can reach it.
+ * A response on the client port does not prove that the other members can reach it. A load balancer at the peer
+ * URL that leads to another member passes for this one.
  *
  * @param arePeerPortsReachable see {@link canReachPeerPorts}. If false, silence at the peer URL is excused.
  */

@@ -1,4 +1,4 @@
-/** Defragments the voters one at a time, leader last. docs/protocol.md describes what this guarantees. */
+/** Defragments the voters one at a time, leader last. See "Defragmenting" in docs/protocol.md. */
 import { formatMember, voters } from '../../admission/rules/quorum.ts'
 import type { ObservedMember } from '../../admission/rules/types.ts'
 import { formatDuration } from '../../lib/duration.ts'

@@ -1,4 +1,9 @@
-/** Decides the steps of a rotation of the CAs. These are pure functions. */
+/**
+ * Decides the steps of a rotation of the CAs. These are pure functions.
+ *
+ * The old CAs cross-sign the new ones. etcd reloads its certificates but not its CA, so a certificate that is valid
+ * under either root saves each member a second restart. "Rotating the CAs" in docs/protocol.md has an example.
+ */
 import { X509Certificate } from 'node:crypto'
 import { groupByProgress } from '../../admission/rules/rotation.ts'
 import type { RotationView } from '../../admission/rules/rotation.ts'

@@ -4,6 +4,18 @@
  * A notice is a fact: "B replaced A at time T". A service record is another: "A was serving at time S". The later of
  * the two holds. Even then, A's members stop only while B is serving, so that a notice never stops the last cluster.
  * Only an operator's command stops a member regardless, and no command is ever stored for later.
+ *
+ * On hosts, these rules keep six promises. The second to the fourth compare the clocks of two hosts.
+ * - Only a command stops a cluster that is serving.
+ * - A cluster that has served since a notice is not kept down by it.
+ * - A cluster that has not served since then stops when it meets its successor.
+ * - With every host up and connected, a cluster serves. To undo a fence, `member unfence` must run on all its hosts.
+ * - A notice stops a member only while another cluster has quorum.
+ * - Without --assume-lost, `fence` and `member unfence` succeed only if the other cluster can no longer have quorum.
+ *
+ * A member without a server updates its service record only at a sync. If it restarts within five minutes of a notice,
+ * and no peer has a newer record, it stops although its cluster was serving. It starts again once a peer with a server
+ * has served. "Fencing" in docs/protocol.md has an example, and the gaps that need an operator.
  */
 import type { Alarm } from '../../admission/rules/types.ts'
 import type { Message } from '../../lib/message.ts'

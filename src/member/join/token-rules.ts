@@ -1,6 +1,9 @@
 /**
  * Decides which existing member a join is meant for, and what its token may change. A host may have members of several
  * clusters, and a member may have a token that is old. These are pure functions.
+ *
+ * An etcd that is re-created with the same flags has its old ID. A former member notices that only if the token's
+ * server responds in time, has quorum, and would not refuse the join.
  */
 import type { ClusterIdentity, ClusterMatch } from '../../etcd/cluster-identity.ts'
 import type { MemberIds } from '../storage/wal.ts'

@@ -4,6 +4,10 @@
  *
  * A founder needs the promises of N disks, and a disk keeps its promise until that founder has withdrawn. Any two sets
  * of N share a disk if there are fewer than 2N, so there is at most one founder. No rule depends on a timeout.
+ *
+ * A copied disk gets a new ID (see `resumeBallot`), and so does a renamed host whose hardware UUID is unreadable, as in
+ * a container. An undetected copy that cannot see its original is outside the guarantee. So is any host that `--init`
+ * cannot see, because `--init` stores no promise.
  */
 
 /**
