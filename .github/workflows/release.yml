@@ -3,6 +3,28 @@
 #
 # Build jobs run dependency code, so they get a read-only token. Publish jobs hold the write permissions, so they never
 # check out, install or build. test/unit/workflows.test.ts enforces this.
+#
+# The first release needs these steps too. Allow several days, and expect to fix tests: a release has about 60 jobs of
+# up to three hours, some on untested setups (see "Setups" in docs/testing.md).
+#
+# Before the steps in CONTRIBUTING.md:
+# 1. Push the repository and make it public, because npm's provenance requires that. Enable private vulnerability
+#    reporting in its security settings. Then start the Nightly workflow by hand.
+# 2. Reserve the name `lockkeeper` on npm with a release candidate, because npm forbids empty placeholders. Until then,
+#    someone else could publish the package that `npx lockkeeper` runs outside a clone. If the name is taken, rename the
+#    package. Run this in a fresh clone. The warning "No bin file found" is harmless.
+#      npm ci
+#      npm version 0.2.0-rc.0 --no-git-tag-version
+#      npm login
+#      npm publish --access=public --tag=next
+# 3. Allow this workflow to run `npm publish`. Otherwise the job publish-npm fails after everything else is public.
+#    This needs npm 11.15 or later, and two-factor authentication on your account:
+#      npm trust github lockkeeper --file release.yml --repo OWNER/REPO --allow-publish
+#
+# After the tag:
+# 1. Make the image and the chart public in their package settings on GitHub. New packages on ghcr.io are private.
+# 2. Add what needs the repository's URL: the download under "Install" in README.md, a `runbook_url` for each alert in
+#    deploy/helm/lockkeeper/files/alerts.yml, and a link to the documentation in `lockkeeper --help`.
 name: Release
 on:
   push: { tags: ["v*"] }
@@ -92,7 +114,7 @@ jobs:
         env: { GH_TOKEN: "${{ github.token }}" }
         run: gh release create "$GITHUB_REF_NAME" artifacts/release/* --repo "$GITHUB_REPOSITORY" --notes-file artifacts/notes.md
 
-  # Nothing waits for this job. It fails without a trusted publisher (see CONTRIBUTING.md), or if npm has the version.
+  # Nothing waits for this job. It fails without a trusted publisher (see the header), or if npm has the version.
   publish-npm:
     needs: publish
     runs-on: ubuntu-24.04

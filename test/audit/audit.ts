@@ -1,4 +1,14 @@
-/** Checks what must hold after any history of operations. docs/testing.md lists the promises. */
+/**
+ * Checks what must hold after any history of operations.
+ *
+ * It starts every host that was off, forces a renewal of the members' certificates, and checks these promises:
+ * - One cluster takes writes. A second one may serve only after `member unfence`, or a restore that cannot fence it.
+ *   Then `doctor` fails on the one that the operator meant to keep.
+ * - It has every acknowledged write, except those that a restore gave up.
+ * - Current clients work. Retired certificates and revoked tokens do not.
+ * - `doctor` exits with 0 exactly if all is well, and its advice repairs the cluster.
+ * - A former member can rejoin, and a new host can join.
+ */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { formatEtcdctl, listKeys, listMembers, put } from './etcdctl.ts'
 import { findDisagreement, parseDoctorReport } from './rules.ts'

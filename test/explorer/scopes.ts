@@ -1,4 +1,15 @@
-/** The parts of the state space that the tests explore. Their product is far too large. */
+/**
+ * The parts of the state space that the tests explore. Their product is far too large.
+ *
+ * The model has three voters and a spare host, or three pods, with CAs, signatures and verification at peer ports. It
+ * leaves out:
+ * - The code around the rules, all data, --new-ca, --pki-dir and plain snapshots.
+ * - A second rotation, a rotation in pods, and hosts without the CA keys. No scope combines a rotation with `member
+ *   unfence` or a rolled-back disk. Certificates and progress change at once, and there are no clients or tokens.
+ * - A stored alert. A split brain counts as reported while a server can detect it.
+ * - Asymmetric partitions and delays. Elections and joins are instant.
+ * - Learners, scaling, members that leave or have no server, and a restore that is interrupted while it moves files.
+ */
 import { closeClaim } from '../../src/platforms/kubernetes/rules.ts'
 import { MINUTE } from './events.ts'
 import type { Scope } from './explore.ts'

@@ -3,6 +3,8 @@
  * iproute2, curl, git and Go.
  *
  * TEST_SELECTION lists cells as `STATE/OPERATION`, in which either part can be `all`.
+ *
+ * PAIRS_JOBS cells run at once, by default two for each core. Each logs its commands in coverage/pairs/.
  */
 import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'

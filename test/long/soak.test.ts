@@ -5,6 +5,19 @@
  *
  * SOAK_SEED is the first seed. Further seeds start until SOAK_MINUTES have passed. SOAK_PLAN=slow selects a short plan
  * with only the slow faults, and SOAK_EXECUTABLE another build to test.
+ *
+ * It checks these promises, and ends with the audit of test/audit/. A check that a fault prevents prints UNCHECKED.
+ * - Each key's history is linearizable, per cluster ID, and no revision goes back.
+ * - No cluster that has served undisturbed for over a minute stops permanently, except by `fence` or `restore --force`.
+ * - A cluster that has served since the last `restore` or `fence` serves after every round, if a majority has its data.
+ * - A minute after a round, every voter that has its data serves, if those are a majority and no command stopped them.
+ * - `doctor` exits with 0 only if one cluster serves and every member is healthy. It reports a split brain in both.
+ * - While hosts are only slow, nothing reports lost quorum or a dead member, and no member is stopped or removed.
+ * - A scripted operator repairs the cluster, and the members' hashes then agree. That operator also follows the
+ *   runbooks and may use --force, so a pass does not show that `doctor`'s advice alone is enough.
+ * - No member list has two members that do not vote yet.
+ *
+ * A seed takes 10 to 15 minutes, and SOAK_MINUTES is limited to two hours.
  */
 import { execFileSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'

@@ -3,6 +3,10 @@
  *
  * POWER_LOSS_SEED replays the choices of a run, but not its exact timing. POWER_LOSS_CUTS is the least number of cuts
  * that interrupt the commands of each file.
+ *
+ * After each cut, `doctor` must pass or name a command. A cut just after exit code 0 must change nothing. K0S_BINARY
+ * adds real k0s. A test must not flush between a command and a cut, because any fsync commits the journal of the whole
+ * disk.
  */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
