@@ -6,6 +6,7 @@ import { formatSize } from '../../lib/size.ts'
 import { createFinding } from './findings.ts'
 import type { Finding } from './findings.ts'
 
+/** Only etcd's own corruption check raises this alarm. Lockkeeper does not enable that check, but kubeadm does. */
 const CORRUPT_HINT = 'The data is inconsistent between members. Follow the etcd documentation on data corruption.'
 const COMPACTION_HINT = 'etcd has never compacted its history, so also give it a short `auto-compaction-retention`.'
 const RUNBOOK = 'To raise the quota instead, see "The database is full" in docs/runbooks.md.'

@@ -387,7 +387,7 @@ export const FINDINGS = {
   K0sStopped: { severity: 'error', meaning: 'The k0s service on this host is stopped.' },
   K0sExiting: {
     severity: 'error',
-    meaning: 'k0s on this host [has exited](k0s-runbooks.md#k0s-exits-or-waits-to-join), and is not ready again.'
+    meaning: 'k0s on this host has exited, and is not ready again.'
   },
   K0sJoining: {
     severity: 'error',

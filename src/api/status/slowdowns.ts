@@ -3,6 +3,8 @@
  *
  * etcd's counters are totals since its start, so only their growth shows what is happening now. The guidance is from
  * etcd's FAQ and tuning guide. The thresholds are several times higher, so that a modest disk is not reported.
+ *
+ * The counters come from a member's client port, so a new learner has none, nor has a k0s controller without a server.
  */
 import { SLOWDOWN_CAUSES } from '../../admission/rules/types.ts'
 import type { ClusterView, PerformanceCounters, Probe, Slowdown } from '../../admission/rules/types.ts'

@@ -18,8 +18,9 @@ export const SLOW_HINT = 'Check the CPU, memory and disk of the members\' hosts 
 const NO_QUORUM_HINT = 'If a majority of voters is permanently lost, see "Quorum is lost" in docs/runbooks.md, or in ' +
   'docs/k0s-runbooks.md for k0s.'
 const CUT_OFF_HINT = 'Several peer URLs are unreachable from this host, so check its routes and firewall.'
+/** Debian and Ubuntu resolve a host's own name to 127.0.1.1, where its member does not listen. */
 const LOOPBACK_HINT = 'This host resolves the name in that URL to loopback. Give the name its network address in ' +
-  '/etc/hosts, and run `sync`.'
+  '/etc/hosts, and run `sync`. If cloud-init has `manage_etc_hosts` set, change its template too.'
 const PEER_URL_RUNBOOK = 'See "A peer URL is unreachable" in docs/runbooks.md.'
 /** k0s's peer certificate lacks 127.0.0.1. */
 const K0S_NAT_HINT = 'If only other hosts can reach that URL, as behind NAT, follow "A controller is behind NAT" in ' +

@@ -51,7 +51,8 @@ function finishCommand (): Command {
 function abandonCommand (): Command {
   const command = new ActionCommand('abandon', { dropPrivileges: 'in-action' })
     .summary('return this node to the old CAs')
-    .description('Run it on every node that has started. Refuses once a member has finished.')
+    .description('Run it on every node that has started. Refuses once a member has finished. A node that has ' +
+      'abandoned the rotation can start again with the same token.')
     .option('-y, --yes', 'do not ask if clients trust only the new CA, or etcd does not respond')
   return withOptions(command, [dataDirOption()]).action(async (flags: AbandonFlags) => (await load()).abandon(flags))
 }

@@ -1,4 +1,7 @@
-/** Detects a join token of another cluster on a controller that has data. k0s ignores such a token silently. */
+/**
+ * Detects a join token of another cluster on a controller that has data. k0s ignores such a token silently.
+ * Nothing is detected if both clusters have the same CA, or if k0sctl has overwritten the token file.
+ */
 import { createFinding } from '../../api/status/findings.ts'
 import type { Finding } from '../../api/status/findings.ts'
 import { urlHost } from '../../lib/net.ts'
