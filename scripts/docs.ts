@@ -22,7 +22,7 @@ import { withTeardown } from '../test/bench/benchmark.ts'
 import { createTestApp } from '../test/support/app.ts'
 import { OPENAPI_FILE, WITH_FENCE_ROUTES } from '../test/support/openapi.ts'
 
-export const PAGES = ['docs/reference.md', 'docs/metrics.md'].map(name => join(import.meta.dirname, '..', name))
+export const PAGES = [join(import.meta.dirname, '..', 'docs/reference.md')]
 export const FINDING_CODES_FILE = join(import.meta.dirname, '..', 'src/api/schemas/finding-codes.ts')
 
 const metrics = createMetrics()

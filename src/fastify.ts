@@ -63,8 +63,8 @@ export interface JoinApiOptions {
    */
   readonly dataDir?: string | undefined
   /**
-   * A `Registry` of prom-client, such as its `register`. It has the metrics in docs/metrics.md until the application
-   * closes. Registrations for one cluster can share it, if they have an endpoint in common.
+   * A `Registry` of prom-client, such as its `register`. It has the metrics in docs/reference.md until the
+   * application closes. Registrations for one cluster can share it, if they have an endpoint in common.
    */
   readonly metrics?:
     | { registerMetric: (metric: never) => void, removeSingleMetric: (name: string) => void }

@@ -57,7 +57,7 @@ t.test('the committed OpenAPI document is up to date (run `npm run docs`)', asyn
 })
 
 t.test('the alert rules and dashboard reference only existing metrics', async t => {
-  const documented = readFileSync(join(ROOT, 'docs', 'metrics.md'), 'utf8')
+  const documented = readFileSync(join(ROOT, 'docs', 'reference.md'), 'utf8')
   for (const file of ['helm/lockkeeper/files/alerts.yml', 'grafana/lockkeeper.json']) {
     const referenced = new Set(readFileSync(join(ROOT, 'deploy', file), 'utf8').match(/lockkeeper_\w+/g))
     t.ok(referenced.size > 5)

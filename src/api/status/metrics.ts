@@ -1,4 +1,4 @@
-/** Prometheus metrics. docs/metrics.md is generated from their names and help strings. */
+/** Prometheus metrics. The table in docs/reference.md is generated from their names and help strings. */
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { collectDefaultMetrics, Counter, Gauge, Histogram, Registry } from 'prom-client'
 import { JOIN_STEPS } from '../../admission/ports.ts'
