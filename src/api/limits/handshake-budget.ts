@@ -38,6 +38,7 @@ export function enforceHandshakeBudget (server: Server): void {
   /**
    * A HelloRetryRequest allows a second ClientHello, which shows only once it is parsed, as keys or as an error.
    * Node frees it after serving all other sockets, so those that may have sent one too are closed unread.
+   * An attacker can thus lock out a client that needs a HelloRetryRequest. By default, Go, Node and curl need none.
    */
   function checkSecondHellos (): void {
     for (const socket of unaccepted) {

@@ -1,4 +1,7 @@
-/** Stores tokens in etcd under `tokens/<id>`. Secrets are hashed. A lease deletes a token after its expiry. */
+/**
+ * Stores tokens in etcd under `tokens/<id>`. Secrets are hashed. A token expires by the server's clock. A lease deletes
+ * it some time later, so it can still be listed after its expiry.
+ */
 import { createDecoder } from '../../admission/state/codec.ts'
 import type { Decoder } from '../../admission/state/codec.ts'
 import { isUnleased } from '../../admission/state/lease.ts'
