@@ -40,5 +40,6 @@ async function isFromStoppedMemberHost (
   // An address that several members share, as behind NAT, identifies none of them.
   if (!isMemberAddress || isSharedWith.includes(true)) return false
   // A timeout is not enough, because the member could be running behind a partition.
+  // A firewall that rejects connections still makes a running member look stopped.
   return prober.refusesConnections(replaceHost(peerUrl, sourceAddress), view.probeTimeoutMs)
 }
