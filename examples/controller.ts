@@ -1,4 +1,12 @@
-/** A controller that joins the cluster of server.ts, and runs its etcd. See docs/library.md. */
+/**
+ * A controller that joins the cluster of server.ts, and runs its etcd. See docs/library.md.
+ *
+ * Copy it into your project, run `npm pkg set type=module`, and start it with `npx tsx controller.ts` and:
+ * - JOIN_SECRET: the same as the server's.
+ * - API_URL: the server's URL, which ends in `/etcd`, or several, separated by commas.
+ * - API_CA: the CA that verifies the servers.
+ * - NAME, PEER_URL and DATA_DIR: those of the member.
+ */
 import { runMember } from 'lockkeeper/client'
 
 const { JOIN_SECRET, API_URL = '', API_CA = '', NAME = '', PEER_URL = '', DATA_DIR } = process.env

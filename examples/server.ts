@@ -1,4 +1,12 @@
-/** A control plane that serves the join API beside its own routes. See docs/library.md. */
+/**
+ * A control plane that serves the join API beside its own routes. See docs/library.md.
+ *
+ * Copy it into your project, run `npm pkg set type=module`, and start it with `npx tsx server.ts` and these variables:
+ * - ENDPOINTS: the URLs of an etcd with TLS, separated by commas.
+ * - PKI_DIR: a directory whose `etcd/` has `ca.crt`, `ca.key`, `peer.crt` and `peer.key`.
+ * - HOST, PORT, API_CERT and API_KEY: the listener, and the files of its certificate and key.
+ * - JOIN_SECRET: any secret, which the controllers must send.
+ */
 import { createHash, timingSafeEqual } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import Fastify from 'fastify'

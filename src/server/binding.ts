@@ -92,6 +92,7 @@ async function decide (
     uid: uid === undefined ? 'missing' : 'other',
     hasFormerMajority: formerVoters.length > binding.voterIds.length / 2,
     // Each revision takes a Raft entry, but `etcdutl snapshot restore` keeps the revision and begins a new log.
+    // So this misses a snapshot with only a handful of writes, fewer than the entries of the new log.
     isRestored: status.ok && BigInt(status.value.header.revision) > BigInt(status.value.raftIndex),
     hasMovedWithCa: hasMovedWithCa(binding, options),
     unconfirmedEndpoints: others.filter((_, index) => isConfirmed[index] !== true).map(({ url }) => url)

@@ -113,8 +113,9 @@ function createCommand (): Command {
     .addOption(new Option('--with-ca-keys', 'grant the CA keys, which are needed to run a k0s controller or the ' +
     'join API (default for controller tokens in a standalone cluster); an admin token needs this to pass them on')
       .conflicts('caKeys'))
-    .option('--api-ca <file>', 'CA that verifies --external-url, for a token that leads only to an application with ' +
-    'the Fastify plugin (default: the CA of this host\'s server)', path)
+    .option('--api-ca <file>', 'CA that verifies --external-url, if that leads to a proxy that terminates TLS or to ' +
+    'an application with the Fastify plugin; the token then has only that URL ' +
+    '(default: the CA of this host\'s server)', path)
     .addHelpText('after', `
 Examples:
   # Create a controller token that is valid for one hour

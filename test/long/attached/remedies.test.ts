@@ -152,7 +152,7 @@ t.test('a cluster with separate CAs for clients and peers', async t => {
   }
   t.match(await install(theirs, server), { code: 0 })
   for (const machine of [second, third]) {
-    const values = { TOKEN: await createToken(theirs) }
+    const values = { './lockkeeper install': `echo ${await createToken(theirs)} | ./lockkeeper install` }
     const targets = { 'On the new host': [machine] }
     await followRunbook('existing-etcd.md', 'Separate CAs for clients and peers', targets, values)
   }

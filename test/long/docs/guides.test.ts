@@ -11,6 +11,7 @@ import {
   bootMachines, copyBinaries, flushTree, hasFinding, installFakeK0s, readFindings, readMachineStatus, waitForVoters
 } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
+import { followRunbook } from '../../support/runbook.ts'
 import { until } from '../../support/until.ts'
 import { createToken, transfer } from '../restore/helpers.ts'
 
@@ -331,4 +332,6 @@ t.test('existing-etcd.md: adds members to a kubeadm cluster', async t => {
   await until('etcd is running', async () => (await first.run('ls /etc/kubernetes/token')).code === 0)
   await runCodeBlocks('existing-etcd.md', machines)
   await waitForVoters(first, 3)
+  await followRunbook('existing-etcd.md', 'Shrink the cluster', { 'On the host to remove': [machines[2]] })
+  await waitForVoters(first, 2)
 })
