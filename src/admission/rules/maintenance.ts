@@ -3,6 +3,7 @@
  *
  * The rule that follows from a turn is in quorum.ts: a member in maintenance counts as down, but never as dead.
  */
+import { isPending } from '../../lib/etcd.ts'
 import {
   describeMaintenance, explainStaleView, formatJoiner, formatMember, isInMaintenance, keepsQuorumWithout,
   missingVotersSuffix, pendingMembers, quorum, readyVoters, voters
@@ -39,8 +40,10 @@ export function decideMaintenance (
   if (view.stale) return explainStaleView(view)
   const blocker = checkServerVersions(view) ?? checkTurn(view, member)
   if (blocker !== undefined) return blocker
-  // The holder of a lock in the member's name may be about to remove it.
-  if (member.health === 'down' && view.lock?.value.node !== member.name) return { kind: 'begin-at-once' }
+  // The holder of a lock in the member's name may be about to remove it. A pending member is about to be promoted or
+  // evicted even while the lock is free, because the next server adopts it.
+  const isChanging = view.lock?.value.node === member.name || isPending(member)
+  if (member.health === 'down' && !isChanging) return { kind: 'begin-at-once' }
   return checkOutageAccepted(view, member, allowOutage) ??
     checkAlarms(view) ??
     checkMembershipChange(view, ownLockRevision) ??
