@@ -147,6 +147,21 @@ export const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     file: 'src/admission/state/queue.ts',
     from: /if \(entry !== undefined\) void revokeLease\(.*\)/,
     to: ''
+  }],
+  'a voter in maintenance that counts toward quorum': [{
+    file: 'src/admission/rules/quorum.ts',
+    from: 'member.ready && isStarted(member) && !isInMaintenance(view, member)',
+    to: 'member.ready && isStarted(member)'
+  }],
+  'a voter in maintenance that counts as dead': [{
+    file: 'src/admission/rules/quorum.ts',
+    from: '!member.alive && isStarted(member) && !isInMaintenance(view, member)',
+    to: '!member.alive && isStarted(member)'
+  }],
+  'a maintenance that begins without a proof': [{
+    file: 'src/admission/maintenance.ts',
+    from: /await proveBeforeStop\(deps, \{ view, lock \}.*\)/,
+    to: '{ ok: true, value: view }'
   }]
 }
 
@@ -167,5 +182,9 @@ export const DETECTING_SCENARIOS: Readonly<Record<string, readonly string[]>> = 
     ['--history', 'a learner that starts while its server is frozen is not evicted'],
   'a join lock that is released while a MemberAdd is in flight':
     ['--history', 'a MemberAdd that arrives after its retry has been rolled back adds no second learner'],
-  'a cleanup that is not rechecked under the join lock': ['--cleanup']
+  'a cleanup that is not rechecked under the join lock': ['--cleanup'],
+  'a voter in maintenance that counts toward quorum':
+    ['--history', 'a running voter in maintenance does not count toward a removal'],
+  'a voter in maintenance that counts as dead': ['--history', 'a voter in maintenance is not removed as dead'],
+  'a maintenance that begins without a proof': ['--history', 'a stalled voter does not count toward a maintenance']
 }

@@ -5,8 +5,9 @@
 import type { IRequestOp, ITxnRequest } from 'etcd3'
 import type { JoinResult } from '../../src/admission/responses.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
-import type { JoinRecord, LockValue, QueueEntry, RefusalReason } from '../../src/admission/rules/types.ts'
+import type { JoinRecord, LockValue, Maintenance, QueueEntry, RefusalReason } from '../../src/admission/rules/types.ts'
 import { LOCK_KEY } from '../../src/admission/state/join-lock.ts'
+import { MAINTENANCE_KEY } from '../../src/admission/state/maintenance.ts'
 import { PAUSE_KEY } from '../../src/admission/state/pause.ts'
 import { QUEUE_PREFIX } from '../../src/admission/state/queue.ts'
 import { RECORDS_PREFIX } from '../../src/admission/state/records.ts'
@@ -52,6 +53,11 @@ export type Invariant =
   | 'admission-open'
   /** Defragmentation starts only if all voters are connected, and excludes membership changes. */
   | 'safe-defrag'
+  /**
+   * No step leaves a quorum that needs a member in maintenance, unless the operator accepted the outage of one or two
+   * voters. One member at a time is in maintenance, until it has caught up, and it is never removed as dead.
+   */
+  | 'safe-maintenance'
   /** The reason for a refusal matches the state of the cluster. */
   | 'justified-refusal'
   /** Every wait response has an explanation and a retry delay of 1 to 60 seconds. */
@@ -61,6 +67,13 @@ export interface Violation {
   readonly invariant: Invariant
   readonly atMs: number
   readonly message: string
+}
+
+/** The maintenance that is stored in etcd. */
+interface Turn {
+  readonly memberId: MemberId
+  readonly sinceMs: number
+  readonly revision: number
 }
 
 /** Servers trust a probe for one second (docs/protocol.md). The extra 100 ms covers the probe's latency. */
@@ -93,6 +106,8 @@ export function formatViolation ({ invariant, message }: Violation): string {
   return `violation: [${invariant}] ${message}`
 }
 
+function isMaintenanceKey (key: unknown): boolean { return String(key) === KEY_PREFIX + MAINTENANCE_KEY }
+
 /** Observes every etcd call, membership change and join response of a run, and collects the violations. */
 export class InvariantChecker {
   readonly violations: Violation[] = []
@@ -103,6 +118,11 @@ export class InvariantChecker {
   #lastUnpausedMs = 0
   #lastFullMs = -Infinity
   #fifoSuspendedUntilMs = -Infinity
+  #turn: Turn | undefined
+  readonly #acceptedOutages = new Set<MemberId>()
+  readonly #forcedEnds = new Set<MemberId>()
+  /** Like `#lastRequestMs`, but only for requests from the host that the peer URL names. */
+  readonly #lastOwnRequestMs = new Map<string, number>()
   readonly #authorizedRemovals = new Set<MemberId>()
   readonly #reportedDataLosses = new Set<MemberId>()
   /** Keyed by peer URL. */
@@ -135,7 +155,17 @@ export class InvariantChecker {
     this.#policy = policy
     this.#trace = trace
     etcd.onMembershipChange = change => { this.#onMembershipChange(change) }
+    etcd.onKeysChanged = keys => { if (keys.some(isMaintenanceKey)) this.#onTurnChange() }
   }
+
+  /** The member that the maintenance key names, even if it has been removed. */
+  get memberInMaintenance (): MemberId | undefined { return this.#turn?.memberId }
+
+  /** Records that an operator accepts the outage of one or two voters during a member's maintenance. */
+  acceptOutage (id: MemberId): void { this.#acceptedOutages.add(id) }
+
+  /** Records that an operator ends a member's maintenance whatever its state. */
+  authorizeForcedEnd (id: MemberId): void { this.#forcedEnds.add(id) }
 
   /** Records a violation. */
   report (invariant: Invariant, message: string): void {
@@ -174,6 +204,7 @@ export class InvariantChecker {
   onRequest (joiner: SimulatedJoiner, dataLost: MemberId | undefined): void {
     const { nowMs } = this.#simulation
     this.#lastRequestMs.set(joiner.peerUrl, nowMs)
+    if (joiner.peerUrl === joiner.node.peerUrl) this.#lastOwnRequestMs.set(joiner.peerUrl, nowMs)
     if (!this.#waitingSinceMs.has(joiner)) this.#waitingSinceMs.set(joiner, nowMs)
     this.onDataLossReport(dataLost)
   }
@@ -186,6 +217,9 @@ export class InvariantChecker {
     const isDegraded = nodes.some(a => nodes.some(b => !a || !b || nowMs - etcd.lastConnectedMs(a, b) > PROBE_GRACE_MS))
     const hasLearner = etcd.alarm === undefined && etcd.members.some(isPending)
     if (isDegraded || hasLearner) this.report('safe-defrag', `${server.name} defragmented an unstable cluster`)
+    if (etcd.voters.some(voter => this.#mustCountAsDown(voter))) {
+      this.report('safe-maintenance', `${server.name} defragmented while a voter was in maintenance`)
+    }
   }
 
   /** Checks an etcd call at the moment a server sends it. */
@@ -195,8 +229,10 @@ export class InvariantChecker {
     if (!this.#etcd.store.pairs.has(KEY_PREFIX + PAUSE_KEY)) this.#lastUnpausedMs = this.#simulation.nowMs
     if (/^Cluster\.Member(?:Add|Promote|Remove)$/.test(call)) this.#checkAdmissionOpen(server, call, peerUrl)
     if (call === 'KV.Txn') this.#noteFifoOrder(server, request)
+    if (call === 'KV.Txn') this.#checkTurnWrite(server, request)
     if (call === 'Cluster.MemberAdd' && peerUrl !== undefined) this.#checkFifoOrder(server, peerUrl)
     if (call === 'Cluster.MemberPromote' && member?.isLearner === true) this.#checkPromotion(server, member)
+    if (call === 'Cluster.MemberRemove' && member !== undefined) this.#checkRemovalInMaintenance(server, member)
     if (call === 'Cluster.MemberRemove' && member?.isLearner === true) this.#checkEviction(server, member)
     if (call === 'Cluster.MemberRemove' && member?.isLearner === false) this.#checkVoterRemoval(server, member)
   }
@@ -281,7 +317,75 @@ export class InvariantChecker {
     const isReady = (member: Member): boolean => member === promoted || this.#appearsReady(member, detectsPartitions)
     if (this.#failureTolerance(members, isReady) < 0) {
       this.report('quorum-preserved', `${action} while too few voters were ready`)
+    } else this.#checkQuorumInMaintenance(action, members, isReady)
+  }
+
+  #onTurnChange (): void {
+    const previous = this.#turn
+    const pair = this.#etcd.store.pairs.get(KEY_PREFIX + MAINTENANCE_KEY)
+    if (pair === undefined) { this.#turn = undefined; return }
+    const { memberId } = JSON.parse(pair.value.toString()) as Maintenance
+    if (memberId === previous?.memberId) return
+    this.#turn = { memberId, sinceMs: this.#simulation.nowMs, revision: Number(pair.mod_revision) }
+    if (previous === undefined || this.#etcd.members.every(({ id }) => id !== previous.memberId)) return
+    const names = [memberId, previous.memberId].map(id => this.#displayName(id))
+    this.report('safe-maintenance', names.join(' took the turn of '))
+  }
+
+  /**
+   * Reports whether a step must count a member as down for its maintenance. A member that is down takes its turn
+   * without the join lock, so a step that already holds the lock may still have a proof from it.
+   */
+  #mustCountAsDown ({ id }: Member): boolean {
+    if (this.#turn?.memberId !== id) return false
+    const lockRevision = Number(this.#etcd.store.pairs.get(KEY_PREFIX + LOCK_KEY)?.create_revision ?? 0)
+    return this.#turn.revision < lockRevision || this.#simulation.nowMs - this.#turn.sinceMs > REPLICATION_GRACE_MS
+  }
+
+  /** Checks that the members that a step leaves have a quorum without the one in maintenance. */
+  #checkQuorumInMaintenance (action: string, members: readonly Member[], isReady: (member: Member) => boolean): void {
+    if (this.#failureTolerance(members, member => isReady(member) && !this.#mustCountAsDown(member)) >= 0) return
+    this.report('safe-maintenance', `${action}, leaving a quorum that needs the member in maintenance`)
+  }
+
+  /** Checks a transaction that begins or ends a maintenance. */
+  #checkTurnWrite (server: SimulatedServer, { compare = [], success = [] }: ITxnRequest): void {
+    const ops: Array<Partial<IRequestOp>> = success
+    for (const { request_put: put, request_delete_range: deletion } of ops) {
+      if (isMaintenanceKey(put?.key)) this.#checkBegin(server, (JSON.parse(String(put?.value)) as Maintenance).memberId)
+      if (isMaintenanceKey(deletion?.key) && this.#etcd.store.satisfies(compare)) this.#checkEnd(server)
     }
+  }
+
+  #checkBegin (server: SimulatedServer, id: MemberId): void {
+    const { voters } = this.#etcd
+    const node = this.#etcd.findNode(id)
+    if (node === undefined || voters.every(voter => voter.id !== id)) return
+    // The turn of a member that is down changes nothing, and the server may not have seen its return yet.
+    const hasJustStarted = node.startedAtMs > 0 && this.#simulation.nowMs - node.startedAtMs <= REPLICATION_GRACE_MS
+    if (!node.isUp || !node.hasData || hasJustStarted) return
+    if (voters.length <= 2 && this.#acceptedOutages.has(id)) return
+    const { hasDistinctClientUrls } = server.options
+    const isReady = (voter: Member): boolean => voter.id !== id && this.#appearsReady(voter, hasDistinctClientUrls)
+    if (this.#failureTolerance(voters, isReady) >= 0) return
+    this.report('safe-maintenance', `${server.name} began the maintenance of ${node.host}, which the quorum needs`)
+  }
+
+  #checkEnd (server: SimulatedServer): void {
+    const member = this.#etcd.members.find(({ id }) => id === this.#turn?.memberId)
+    if (member === undefined || this.#forcedEnds.has(member.id)) return
+    if (this.#appearsReady(member, server.options.hasDistinctClientUrls)) return
+    const name = this.#displayName(member.id)
+    this.report('safe-maintenance', `${server.name} ended the maintenance of ${name}, which has not caught up`)
+  }
+
+  /** Allows no grace, because a member gets no turn while the join lock is held for its removal. */
+  #checkRemovalInMaintenance (server: SimulatedServer, { id, peerUrls: [peerUrl = ''] }: Member): void {
+    if (this.#turn?.memberId !== id || this.isRemovalAuthorized(id)) return
+    const node = this.#etcd.findNodeByPeerUrl(peerUrl)
+    const hasOwnerRejoined = (this.#lastOwnRequestMs.get(peerUrl) ?? -Infinity) > (node?.lastUpMs ?? Infinity)
+    if (hasOwnerRejoined && node?.hasData === false) return
+    this.report('safe-maintenance', `${server.name} removed ${this.#displayName(id)} as dead during its maintenance`)
   }
 
   #checkEviction (server: SimulatedServer, { id, peerUrls: [peerUrl] }: Member): void {
@@ -333,9 +437,10 @@ export class InvariantChecker {
     const action = `${server.name} removed ${this.#displayName(id)}`
     this.#voterRemovedAtMs.set(peerUrl, nowMs)
     const remaining = this.#etcd.members.filter(member => member !== voter)
-    if (this.#failureTolerance(remaining, member => this.#appearsReady(member, hasDistinctClientUrls)) < 0) {
+    const isReady = (member: Member): boolean => this.#appearsReady(member, hasDistinctClientUrls)
+    if (this.#failureTolerance(remaining, isReady) < 0) {
       this.report('quorum-preserved', `${action}, leaving too few ready voters for a quorum`)
-    }
+    } else this.#checkQuorumInMaintenance(action, remaining, isReady)
     if (!this.#authorizedRemovals.has(id) && server.lastProbes.get(id)?.hasData === true && this.#isReady(voter)) {
       this.report('no-live-replacement', `${action}, which is running and responded to the last probe`)
     }

@@ -7,6 +7,7 @@ import { STANDBY_START_DELAY_MS } from './faults.ts'
 import type { PromotionFault, TimedFault } from './faults.ts'
 import { WELL_BEHAVED_JOINER } from './joiner.ts'
 import type { JoinerSpec } from './joiner.ts'
+import type { MaintenancePlan } from './operator.ts'
 import type { Scenario } from './scenario.ts'
 
 /** Longer than the simulation's start and stall timeouts. */
@@ -35,6 +36,13 @@ function wipe (host: string, atMs: number): TimedFault {
 /** A power cycle that loses no data. */
 export function reboot (host: string, atMs: number, durationMs: number): TimedFault {
   return { kind: 'power-cycle', host, atMs, durationMs, dataLoss: 'none' }
+}
+
+/** Begins a host's maintenance. By default, the host is then powered off for `durationMs`. */
+export function maintenance (
+  host: string, atMs: number, durationMs: number, plan: Partial<MaintenancePlan> = {}
+): TimedFault {
+  return { kind: 'maintenance', host, atMs, durationMs, ...plan }
 }
 
 /** Defragments twice at once, and removes a member meanwhile. */
@@ -292,5 +300,46 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
     deadMemberTimeoutMs: 10_000,
     joiners: [joiner('j1', { name: 'v3', bootAtMs: 7_000 })],
     timedFaults: [{ kind: 'destroy', host: 'v3', atMs: 0, durationMs: 0 }]
+  }),
+  // The slow link makes the first `begin` hold the join lock for long enough that the others see it.
+  'the maintenance of all hosts at once': () => ({
+    latencyMs: [20, 60],
+    joiners: [],
+    timedFaults: ['v1', 'v2', 'v3'].map((host, index) => maintenance(host, 1_500 + 400 * index, 1_000))
+  }),
+  'a maintenance that outlasts the timeouts for a dead voter': () => ({
+    initialVoterCount: 4,
+    deadMemberTimeoutMs: 10_000,
+    joiners: [],
+    timedFaults: [maintenance('v4', 500, 22_000), { kind: 'impersonate', host: 'v4', atMs: 8_000, durationMs: 13_000 }]
+  }),
+  'a maintenance while a voter is down': () => ({
+    joiners: [],
+    timedFaults: [reboot('v3', 0, 6_000), maintenance('v2', 2_000, 500), maintenance('v3', 4_000, 500)]
+  }),
+  'a maintenance that waits for an installer, an alarm and a defragmentation': () => ({
+    joiners: [],
+    timedFaults: [
+      { kind: 'restart-lock', server: 's1', atMs: 300, durationMs: 2_000 },
+      { kind: 'defrag', server: 's1', atMs: 500, durationMs: 6_000 },
+      { kind: 'alarm', alarm: 'NOSPACE', atMs: 2_500, durationMs: 2_000 },
+      maintenance('v3', 1_000, 500)
+    ]
+  }),
+  // The second joiner holds the lock while etcd stabilizes, and has no member yet.
+  'a maintenance during joins': () => ({
+    requiresAllVoters: true,
+    stabilizationMs: 5_000,
+    joiners: [joiner('j1', { startDelayMs: 1_500 }), joiner('j2', { client: 'k0s', bootAtMs: 400 })],
+    timedFaults: [maintenance('v3', 1_000, 1_000)]
+  }),
+  'a maintenance of two voters, and one with an outdated server': () => ({
+    initialVoterCount: 2,
+    joiners: [],
+    timedFaults: [
+      maintenance('v1', 500, 500),
+      { kind: 'old-server', server: 's1', atMs: 2_000, durationMs: 3_000 },
+      maintenance('v2', 3_500, 500, { allowOutage: true })
+    ]
   })
 }

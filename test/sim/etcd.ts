@@ -125,6 +125,7 @@ export class EtcdCluster {
   leader: EtcdNode | undefined
   alarm: { readonly kind: Alarm, readonly sinceMs: number } | undefined
   onMembershipChange: (change: MembershipChange) => void = () => undefined
+  onKeysChanged: (keys: readonly Buffer[]) => void = () => undefined
   /** Called when a new member has started and published its name. */
   onMemberStarted: (node: EtcdNode) => void = () => undefined
   commitIndex: number
@@ -158,6 +159,7 @@ export class EtcdCluster {
     this.config = config
     this.commitIndex = config.initialIndex
     this.store = new KvStore(keys => {
+      this.onKeysChanged(keys)
       for (const { node, onKeysChanged } of this.#watchers) if (this.hasLeader(node)) onKeysChanged(keys)
     })
     const scan = (): void => {

@@ -1,5 +1,7 @@
 /** Injects process, host and network faults into a run. Faults in individual RPCs are in endpoint.ts. */
 import type { Alarm, JoinRequest, Pause } from '../../src/admission/rules/types.ts'
+import { createLeasedKey } from '../../src/admission/state/lease.ts'
+import { RESTART_LOCK_KEY } from '../../src/admission/state/maintenance.ts'
 import { PAUSE_KEY } from '../../src/admission/state/pause.ts'
 import { awaitHealthyCluster, DefragError } from '../../src/cluster/defrag/guard.ts'
 import type { Run } from '../../src/cluster/defrag/guard.ts'
@@ -13,6 +15,8 @@ import type { Environment } from './endpoint.ts'
 import { quorum } from './etcd.ts'
 import type { Defect, EtcdNode } from './etcd.ts'
 import type { DataLoss, SimulatedJoiner } from './joiner.ts'
+import { maintain } from './operator.ts'
+import type { MaintenancePlan } from './operator.ts'
 import type { SimulatedServer } from './server.ts'
 
 const IMPOSTOR_HOLD_MS = 3_000
@@ -21,6 +25,8 @@ export const STANDBY_START_DELAY_MS = 6_000
 /** A fault that is injected at a fixed time. */
 export type TimedFault = { readonly atMs: number, readonly durationMs: number } & (
   | { readonly kind: 'crash-server' | 'stop-server' | 'freeze-server' | 'pause' | 'defrag', readonly server: string }
+  | { readonly kind: 'old-server' | 'restart-lock', readonly server: string }
+  | { readonly kind: 'maintenance', readonly host: string } & MaintenancePlan
   | { readonly kind: 'kill-etcd' | 'freeze-joiner' | 'remove-member' | 'impersonate', readonly host: string }
   | { readonly kind: 'destroy' | 'claim' | 'block-peer-port' | 'stall', readonly host: string }
   | { readonly kind: 'other-service' | 'old-version' | 'hidden-version', readonly host: string }
@@ -59,6 +65,8 @@ export interface Testbed extends Environment {
   readonly servers: readonly SimulatedServer[]
   readonly joiners: readonly SimulatedJoiner[]
   readonly checker: InvariantChecker
+  /** The hosts whose operator has not yet finished a maintenance. */
+  readonly hostsToMaintain: Set<string>
   /** Reports whether fault injection has stopped. */
   readonly isHealed: () => boolean
   readonly trace: (line: string) => void
@@ -98,6 +106,9 @@ export function injectTimedFault (testbed: Testbed, fault: TimedFault): void {
     case 'stall': stall(testbed, etcd.ensureNode(fault.host), durationMs); return
     case 'alarm': raiseAlarm(testbed, fault.alarm, durationMs); return
     case 'defrag': if (server !== undefined) void defragment(testbed, server, durationMs); return
+    case 'maintenance': if (joiner !== undefined) void maintain(testbed, joiner, fault); return
+    case 'old-server': if (server !== undefined) downgrade(testbed, server, durationMs); return
+    case 'restart-lock': if (server !== undefined) void holdRestartLock(server, durationMs); return
     case 'add-voter': addVoterManually(testbed, etcd.ensureNode(fault.host), durationMs); return
     case 'add-standby': addStandby(testbed, etcd.ensureNode(fault.host), durationMs); return
     case 'add-unsafe-url': addUnsafeUrl(testbed, etcd.ensureNode(fault.host), durationMs); return
@@ -166,6 +177,24 @@ async function defragment ({ checker }: Testbed, server: SimulatedServer, durati
     if (!(error instanceof DefragError)) throw error
   }
   await run.lock?.release()
+}
+
+/** Restarts a server under the number of a version without maintenance, and later under its own. */
+function downgrade ({ simulation }: Testbed, server: SimulatedServer, durationMs: number): void {
+  const restartAs = (version: string): void => {
+    server.crash()
+    server.version = version
+    server.start()
+  }
+  restartAs('0.1.0')
+  simulation.after(durationMs, () => { restartAs('') })
+}
+
+/** Holds an installer's restart lock in a server's process. No member is actually restarted. */
+async function holdRestartLock ({ deps, name }: SimulatedServer, durationMs: number): Promise<void> {
+  const created = await createLeasedKey(deps, RESTART_LOCK_KEY, name, 10_000)
+  await deps.clock.sleep(durationMs)
+  if (created.ok) await created.value?.release()
 }
 
 /** Runs `etcdctl member add` for a host that never starts. Later, the operator removes the member through a server. */

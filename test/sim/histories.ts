@@ -3,7 +3,7 @@
  * every change to the product, so these keep the faults fixed, and the seed varies only the timing and the lost calls.
  */
 import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
-import { faultyLearner, joiner, reboot } from './directed.ts'
+import { faultyLearner, joiner, maintenance, reboot } from './directed.ts'
 import type { TimedFault } from './faults.ts'
 import type { Scenario } from './scenario.ts'
 
@@ -140,6 +140,31 @@ export const HISTORIES: Readonly<Record<string, Partial<Scenario>>> = {
     initialVoterCount: 4,
     hasDistinctClientUrls: false,
     timedFaults: [reboot('v4', 800, 5_000)]
+  },
+  'a running voter in maintenance does not count toward a removal': {
+    healAtMs: 8_000,
+    timedFaults: [maintenance('v3', 500, 6_000, { staysUp: true }), remove('v2', 2_000)]
+  },
+  'a voter in maintenance is not removed as dead': {
+    initialVoterCount: 4,
+    deadMemberTimeoutMs: 10_000,
+    timedFaults: [maintenance('v4', 500, 15_000)]
+  },
+  'a stalled voter does not count toward a maintenance': {
+    healAtMs: 8_000,
+    timedFaults: [{ kind: 'stall', host: 'v3', atMs: 2_000, durationMs: 6_000 }, maintenance('v2', 5_000, 500)]
+  },
+  // s1 releases the join lock when it stops, and s2's first attempt to adopt the learner is lost.
+  'a learner that is down gets no maintenance': {
+    ...faultyLearner({ downtimeMs: 8_000 }),
+    initialVoterCount: 1,
+    serverCount: 2,
+    failpoints: [{ server: 's2', call: 'Lease.LeaseGrant', nth: 3, kind: 'drop-request', durationMs: 0 }],
+    timedFaults: [
+      { kind: 'crash-server', server: 's2', atMs: 0, durationMs: 0 },
+      { kind: 'stop-server', server: 's1', atMs: 4_000, durationMs: 0 },
+      maintenance('j1', 4_100, 10_000, { staysUp: true })
+    ]
   }
 }
 

@@ -21,7 +21,7 @@ export class KvStore {
 
   /** Applies a transaction. Returns undefined if a put refers to an unknown lease. */
   txn ({ compare = [], success = [], failure = [] }: ITxnRequest): Omit<ITxnResponse, 'header'> | undefined {
-    const succeeded = compare.every(condition => this.#evaluateCompare(condition))
+    const succeeded = this.satisfies(compare)
     const ops: Array<Partial<IRequestOp>> = succeeded ? success : failure
     const leases = ops.flatMap(({ request_put: put }) => put?.lease ?? [])
     if (leases.some(lease => lease !== '0' && !this.leases.has(String(lease)))) return undefined
@@ -48,6 +48,11 @@ export class KvStore {
     })
     this.#publishChanges(changed)
     return { succeeded, responses: responses as ITxnResponse['responses'] }
+  }
+
+  /** Reports whether a transaction with these conditions would succeed now. */
+  satisfies (compare: readonly ICompare[]): boolean {
+    return compare.every(condition => this.#evaluateCompare(condition))
   }
 
   /** Creates a lease and returns its ID. */

@@ -14,6 +14,7 @@ interface Flags {
   readonly from: number
   readonly failFast?: true
   readonly cleanup?: true
+  readonly maintenance?: true
   readonly directed?: true
   readonly history?: string
   readonly seed?: number
@@ -27,9 +28,10 @@ const flags = new Command('npm run sim --')
   .option('--from <seed>', 'the first seed', parseCount, 1)
   .option('--fail-fast', 'stop at the first violation')
   .option('--cleanup', 'skip the scenarios without dead-member cleanup')
+  .option('--maintenance', 'skip the scenarios without maintenance')
   .option('--directed', 'skip the random scenarios')
   .addOption(new Option('--history <name>', 'run a scenario from test/sim/histories.ts with every seed')
-    .conflicts(['cleanup', 'directed']))
+    .conflicts(['cleanup', 'maintenance', 'directed']))
   .option('--seed <seed>', 'replay one scenario, and print its trace', parseCount)
   .option('--shrink', 'with --seed, first minimize the scenario if it fails')
   .option('--lines <count>', 'with --seed, print this many lines from the end of the trace', parseCount, 200)
@@ -88,6 +90,7 @@ async function runSeeds (firstSeed: number, seedCount: number): Promise<boolean>
   for (let seed = firstSeed; completed < seedCount && !(flags.failFast && failingSeeds.size > 0); seed++) {
     const scenario = loadScenario(seed)
     if (flags.cleanup && scenario.deadMemberTimeoutMs === 0) continue
+    if (flags.maintenance && !scenario.timedFaults.some(({ kind }) => kind === 'maintenance')) continue
     if (flags.directed && scenario.directedName === undefined) continue
     startCounting(seed)
     const { violations, steps, durationMs, changeCounts } = await runScenario(scenario)

@@ -103,7 +103,7 @@ function createTestbed (scenario: Scenario, onTrace: ((line: string) => void) | 
     joiners.push(new SimulatedJoiner(environment, spec, servers, observer, scenario.healAtMs))
   }
   checker.joiners = joiners
-  return { ...environment, servers, joiners, checker, isHealed, trace }
+  return { ...environment, servers, joiners, checker, hostsToMaintain: new Set(), isHealed, trace }
 }
 
 function scheduleFaults (testbed: Testbed, scenario: Scenario): void {
@@ -121,7 +121,8 @@ function scheduleFaults (testbed: Testbed, scenario: Scenario): void {
   simulation.after(healAtMs, () => { trace('fault injection stopped') })
 }
 
-async function runUntilConverged ({ simulation, etcd, joiners, checker }: Testbed, healAtMs: number): Promise<void> {
+async function runUntilConverged (testbed: Testbed, healAtMs: number): Promise<void> {
+  const { simulation, etcd, joiners, checker, hostsToMaintain } = testbed
   let nextCheckMs = healAtMs
   let convergedAtMs: number | undefined
   await simulation.run(() => {
@@ -135,11 +136,13 @@ async function runUntilConverged ({ simulation, etcd, joiners, checker }: Testbe
       return true
     }
     const unfinished = joiners.filter(joiner => !isFinished(etcd, checker, joiner))
-    convergedAtMs = unfinished.length > 0 ? undefined : convergedAtMs ?? nowMs
+    const hasMaintenance = hostsToMaintain.size > 0 || checker.memberInMaintenance !== undefined
+    convergedAtMs = unfinished.length > 0 || hasMaintenance ? undefined : convergedAtMs ?? nowMs
     if (convergedAtMs !== undefined) return nowMs - convergedAtMs > COOLDOWN_MS
     if (nowMs - healAtMs < CONVERGENCE_TIMEOUT_MS) return false
     const hosts = unfinished.map(({ spec }) => spec.host).join(', ')
-    checker.report('liveness', `${hosts} did not join or get removed within ${CONVERGENCE_TIMEOUT_MS / 60_000} min`)
+    const failure = hasMaintenance ? 'a maintenance did not end' : `${hosts} did not join or get removed`
+    checker.report('liveness', `${failure} within ${CONVERGENCE_TIMEOUT_MS / 60_000} min`)
     return true
   })
 }

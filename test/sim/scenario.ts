@@ -5,7 +5,7 @@
 import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
 import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
-import { DIRECTED_SCENARIOS } from './directed.ts'
+import { DIRECTED_SCENARIOS, reboot } from './directed.ts'
 import type { Failpoint, RpcFault } from './endpoint.ts'
 import { Random } from './engine.ts'
 import type { EtcdModelConfig } from './etcd.ts'
@@ -64,6 +64,8 @@ const TIMED_FAULT_KINDS = [
 const VOTER_OUTAGE_MS = 35_000
 
 const DEAD_MEMBER_TIMEOUT_MS = 10_000
+/** Longer than the dead-member timeout and `replaceAfterMs`, plus the time to detect the outage. */
+const LONG_MAINTENANCE_MS = 20_000
 /** Every fourth seed runs the next directed scenario. */
 const DIRECTED_SEED_INTERVAL = 4
 /** Enough to cover every run of a directed scenario in the default 300 seeds. */
@@ -83,6 +85,11 @@ export function generateScenario (seed: number): Scenario {
   const random = new Random(seed)
   const scenario = generateBaseScenario(random, seed)
   if (seed % DIRECTED_SEED_INTERVAL === 0) return applyDirectedScenario(random, scenario)
+  const disturbed = addVoterFault(random, scenario)
+  return disturbed.timedFaults.length > 0 && random.chance(0.35) ? addMaintenance(random, disturbed) : disturbed
+}
+
+function addVoterFault (random: Random, scenario: Scenario): Scenario {
   if (scenario.initialVoterCount < 3) return scenario
   if (random.chance(0.15)) return addVoterOutage(random, scenario)
   return random.chance(0.25) ? addCleanup(random, scenario) : scenario
@@ -168,6 +175,30 @@ function addVoterOutage (random: Random, scenario: Scenario): Scenario {
     healAtMs: Math.max(scenario.healAtMs, atMs + durationMs),
     timedFaults: [...scenario.timedFaults, outage, { atMs, durationMs, kind: 'impersonate', host }]
   }
+}
+
+/** Has up to three hosts ask for their turn to be down, often at once. Some are down already, or still joining. */
+function addMaintenance (random: Random, scenario: Scenario): Scenario {
+  const voters = hostNames('v', scenario.initialVoterCount)
+  // The other voter faults target the last one.
+  const candidates = [...voters, ...voters, ...voters.slice(-1), ...scenario.joiners.map(({ host }) => host)]
+  const hosts = new Set(Array.from({ length: random.integer(1, 3) }, () => random.pick(candidates)))
+  const burstAtMs = random.chance(0.5) ? random.between(0, scenario.healAtMs) : undefined
+  const faults = [...hosts].flatMap((host): TimedFault[] => {
+    const atMs = burstAtMs ?? random.between(0, scenario.healAtMs)
+    const maintenance: TimedFault = {
+      kind: 'maintenance',
+      host,
+      atMs,
+      durationMs: random.chance(0.2) ? LONG_MAINTENANCE_MS : random.between(200, 6_000),
+      staysUp: random.chance(0.3),
+      allowOutage: random.chance(0.5),
+      force: random.chance(0.2)
+    }
+    if (!random.chance(0.2)) return [maintenance]
+    return [reboot(host, Math.max(0, atMs - random.between(0, 3_000)), random.between(1_000, 6_000)), maintenance]
+  })
+  return { ...scenario, timedFaults: [...scenario.timedFaults, ...faults] }
 }
 
 function generateBaseScenario (random: Random, seed: number): Scenario {

@@ -66,6 +66,8 @@ export class SimulatedServer {
   /** For how long each member had truly been cut off from the leader when this server last sampled the leader. */
   lastLeaderSample: { readonly atMs: number, readonly unhealthyForMs: ReadonlyMap<MemberId, number> } | undefined
   startedAtMs = 0
+  /** The version that the server registers at its next start. */
+  version = ''
   readonly freezes: Array<{ readonly fromMs: number, readonly toMs: number }> = []
   readonly crashListeners = new Set<() => void>()
   readonly #environment: Environment
@@ -89,7 +91,8 @@ export class SimulatedServer {
     this.startedAtMs = simulation.nowMs
     this.freezes.length = 0
     this.admission = undefined
-    const replica = { id: `${this.name}.${++this.#startCount}`, address: '', version: '', caFingerprint: '' }
+    const { name, version } = this
+    const replica = { id: `${name}.${++this.#startCount}`, address: '', version, caFingerprint: '' }
     this.deps = this.#createDeps()
     const { isK0s } = this.options
     void startAdmission(this.deps, () => this.options.policy, replica, { isK0s }).then(admission => {
@@ -194,7 +197,7 @@ export class SimulatedServer {
     if (defect === 'split-brain') return { status: undefined, peer: 'foreign' }
     if (defect === 'other-service') return { status: undefined, peer: 'other-service' }
     if (defect === 'hang') return { status: undefined, peer: 'uninitialized' }
-    if (!node.isUp) return UNREACHABLE
+    if (!node.isUp) return { ...UNREACHABLE, peerFailure: 'refused' }
     this.probeHooks.get(node.host)?.()
     const { requiresAllVoters, loadTimeMs: [, maxLoadTimeMs] } = etcd.config
     const appliedIndex = BigInt(etcd.appliedIndex(node))
