@@ -1,6 +1,6 @@
 /**
  * The bugs that test/long/admission/checker.test.ts injects into the production source. `npm run mutate` covers
- * src/admission/rules, so these are in the code around it. patterns.test.ts checks that each one still applies.
+ * src/admission/rules, so most are in the code around it. patterns.test.ts checks that each one still applies.
  */
 import type { Mutation } from './build.ts'
 
@@ -158,6 +158,11 @@ export const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     from: '!member.alive && isStarted(member) && !isInMaintenance(view, member)',
     to: '!member.alive && isStarted(member)'
   }],
+  'the maintenance of a pending member': [{
+    file: 'src/admission/rules/maintenance.ts',
+    from: ' || isPending(member)',
+    to: ''
+  }],
   'a maintenance that begins without a proof': [{
     file: 'src/admission/maintenance.ts',
     from: /await proveBeforeStop\(deps, \{ view, lock \}.*\)/,
@@ -186,5 +191,6 @@ export const DETECTING_SCENARIOS: Readonly<Record<string, readonly string[]>> = 
   'a voter in maintenance that counts toward quorum':
     ['--history', 'a running voter in maintenance does not count toward a removal'],
   'a voter in maintenance that counts as dead': ['--history', 'a voter in maintenance is not removed as dead'],
+  'the maintenance of a pending member': ['--history', 'a learner that is down gets no maintenance'],
   'a maintenance that begins without a proof': ['--history', 'a stalled voter does not count toward a maintenance']
 }

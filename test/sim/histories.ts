@@ -156,14 +156,15 @@ export const HISTORIES: Readonly<Record<string, Partial<Scenario>>> = {
   },
   // s1 releases the join lock when it stops, and s2's first attempt to adopt the learner is lost.
   'a learner that is down gets no maintenance': {
-    ...faultyLearner({ downtimeMs: 8_000 }),
+    ...faultyLearner({ downtimeMs: 3_000 }),
+    healAtMs: 7_000,
     initialVoterCount: 1,
     serverCount: 2,
     failpoints: [{ server: 's2', call: 'Lease.LeaseGrant', nth: 3, kind: 'drop-request', durationMs: 0 }],
     timedFaults: [
       { kind: 'crash-server', server: 's2', atMs: 0, durationMs: 0 },
-      { kind: 'stop-server', server: 's1', atMs: 4_000, durationMs: 0 },
-      maintenance('j1', 4_100, 10_000, { staysUp: true })
+      { kind: 'stop-server', server: 's1', atMs: 2_500, durationMs: 0 },
+      maintenance('j1', 2_600, 5_000, { staysUp: true })
     ]
   }
 }
