@@ -2,6 +2,7 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { pollUntil } from '../../../src/lib/poll.ts'
 import { runPlaybook, writeInventory } from '../../support/ansible.ts'
 import { buildExecutable, REPO_ROOT } from '../../support/executable.ts'
 import { bootMachines, FIND_ETCD, readMachineStatus } from '../../support/machines.ts'
@@ -14,20 +15,27 @@ import type { Trio } from '../power-loss/cluster.ts'
 import { ETCDCTL } from '../restore/helpers.ts'
 
 const MAX_GAP_MS = 1_000
-const PLAY_TIMEOUT_MS = 600_000
 
 buildExecutable()
 const [client, ...hosts] = await bootMachines(t, 4) as [Machine, ...Trio]
 const [first, second] = hosts
-for (const host of hosts) await copyPrograms(host)
+for (const host of hosts) {
+  await copyPrograms(host)
+  // The real `shutdown` goes through logind, which these machines lack.
+  await host.mustRun(`rm /sbin/shutdown && cat > /sbin/shutdown << 'END' && chmod 755 /sbin/shutdown
+#!/bin/sh
+exec systemctl start --no-block --job-mode=replace-irreversibly reboot.target
+END`)
+}
 const ledger = await installCluster(hosts)
 const directory = await temporaryDirectory(t)
 const inventory = await writeInventory(directory, hosts)
 
 /** Boots a host once its systemd has exited. The machines share a kernel, so it also needs a new boot ID. */
-async function powerOnAfterShutdown (host: Machine): Promise<void> {
+async function powerOnAfterShutdown (host: Machine, playEnded: AbortSignal): Promise<void> {
   const hasExited = async (): Promise<boolean> => (await host.run('true')).code !== 0
-  await until(`${host.name} has shut down`, hasExited, PLAY_TIMEOUT_MS)
+  const isDone = await pollUntil(hasExited, { intervalMs: 1_000, signal: playEnded })
+  if (!isDone) throw new Error(`${host.name} has not shut down`)
   await host.reboot()
   await host.mustRun('id=/proc/sys/kernel/random; cat $id/uuid > /run/boot-id && mount --bind /run/boot-id $id/boot_id')
   await writeInventory(directory, hosts)
@@ -43,7 +51,9 @@ await t.test('the playbook reboots every host, and the client loses no write and
   const listKeys = async (): Promise<string> => first.mustRun(`${ETCDCTL} get --prefix --keys-only /steady/`)
   try {
     await until('the client writes', async () => await listKeys() !== '')
-    await Promise.all([runPlaybook('reboot.yml', inventory), ...hosts.map(powerOnAfterShutdown)])
+    const playEnded = new AbortController()
+    const play = runPlaybook('reboot.yml', inventory).finally(() => { playEnded.abort() })
+    await Promise.all([play, ...hosts.map(async host => powerOnAfterShutdown(host, playEnded.signal))])
   } finally {
     await writeFile(join(directory, 'stop'), '')
   }

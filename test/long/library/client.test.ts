@@ -53,7 +53,7 @@ t.test('refusals and bad options are typed errors, and leave nothing behind', as
     t.match(error, expected, JSON.stringify(change))
   }
   faults.before = async (_request, reply) => reply.status(502).type('text/html').send('<h1>Bad Gateway</h1>')
-  await t.rejects(requestMembership({ ...options, timeoutMs: 1_000 }), { code: 'Timeout', message: /timeoutMs.*502/ })
+  await t.rejects(requestMembership({ ...options, timeoutMs: 1_000 }), { code: 'Timeout', message: /--timeout.*502/ })
 })
 
 t.test('survives a proxy\'s error and a lost response, restarts without a server, and replaces lost data', async t => {
