@@ -58,7 +58,7 @@ export async function approveNames (
   const memberNames = [host, ...addresses]
   if (!memberNames.some(name => verified.includes(name)) && memberNames.some(name => reserved.has(name))) {
     return deny(`${host} belongs to another member or server, and this member has not proven that it runs there. ` +
-      'Join with another peer URL, or run `lockkeeper join` on that host')
+      'Join with another peer URL, or pass the reachability challenge on that host, as `lockkeeper join` does')
   }
   const secondary = requested.map(normalizeHost).filter(name => {
     if (isIP(name) === 0) return name === 'localhost'

@@ -18,7 +18,7 @@ import type { JoinLock } from './state/join-lock.ts'
 import { deleteMaintenance, writeMaintenance } from './state/maintenance.ts'
 
 const RETRY_INTERVAL_MS = 500
-const LOST_RACE = mustWait('MaintenanceInProgress', 'another operation came first')
+const LOST_RACE = mustWait('MaintenanceInProgress', 'another host is changing the cluster')
 
 export interface MaintenanceRequest extends Omit<Maintenance, 'since'> {
   /** Whether the operator accepts that a cluster of one or two voters stops while the member is down. */
@@ -74,8 +74,8 @@ export async function endMaintenance (
 }
 
 /** Repeats `attempt` with a fresh view for as long as it has to wait, and returns its last result. */
-export async function retryWhileBlocked<Done extends { readonly kind: string }> (
-  { deps: { clock }, views }: Pick<AdmissionContext, 'deps' | 'views'>, { timeoutMs, signal, onWait }: WaitOptions,
+async function retryWhileBlocked<Done extends { readonly kind: string }> (
+  { deps: { clock }, views }: AdmissionContext, { timeoutMs, signal, onWait }: WaitOptions,
   attempt: (view: ClusterView) => Promise<Done | Blocker>
 ): Promise<Done | Blocker> {
   const reportWait = skipRepeats(onWait)

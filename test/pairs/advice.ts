@@ -64,7 +64,6 @@ export const ADVICE: readonly Advice[] = [
     isWanted: hasMemberOff,
     follow: async ({ operator }) => operator.boot(operator.site.members)
   },
-  { pattern: /`lockkeeper (maintenance end \w+)`/, follow: runAsPrinted },
   {
     pattern: /lockkeeper member remove|remove it/,
     isWanted: async ({ operator }) => (await listLostMembers(operator.site)).length > 0,
@@ -73,6 +72,7 @@ export const ADVICE: readonly Advice[] = [
       for (const id of await listLostMembers(site)) await operator.run(site.node, `member remove --yes ${id}`)
     }
   },
+  { pattern: /`lockkeeper (maintenance end \w+)`/, follow: runAsPrinted },
   {
     pattern: /Complete the rotation|rotate-ca (?:finish|start --token-file)/,
     follow: async ({ operator }) => finishRotation(operator)

@@ -228,7 +228,8 @@ export const FINDINGS = {
   CaMismatch: {
     severity: 'error',
     meaning: 'Replicas behind one address use different CAs.',
-    remediation: 'Use the same `--pki-dir` contents on every replica.'
+    remediation: 'Copy the `ca.crt` that one replica prints at startup, and the `ca.key` beside it, to the same ' +
+      'place on the others, and restart them.'
   },
   ControllerUnprotected: {
     severity: 'error',

@@ -26,16 +26,16 @@ export function diagnoseMaintenance (view: ClusterView, nowMs: number): Finding[
   const member = view.members.find(candidate => isInMaintenance(view, candidate))
   if (maintenance === undefined || member === undefined) return []
   const label = formatMember(member)
-  const id = hexId(member.id)
+  const endCommand = `\`lockkeeper maintenance end ${hexId(member.id)}\``
+  const remediation = member.ready
+    ? `Once the work on its host is done, run ${endCommand}.`
+    : `Once the member is running again, run ${endCommand}. If it is permanently lost, run ` +
+      `\`lockkeeper member remove ${hexId(member.id)}\`.`
   const isOverdue = nowMs - (parseTimestamp(maintenance.since) ?? -Infinity) >= OVERDUE_AFTER_MS
-  if (isOverdue) {
-    const remediation = member.ready
-      ? `If the work is done, run \`lockkeeper maintenance end ${id}\`.`
-      : `Start the member, and run \`lockkeeper maintenance end ${id}\`. If it is permanently lost, run ` +
-        `\`lockkeeper member remove ${id}\`.`
-    const message = `${label} has been in maintenance for over an hour, ${formatMaintenance(maintenance)}.`
-    return [createFinding('MaintenanceOverdue', message, remediation)]
+  if (!isOverdue) {
+    const message = `${label} is in maintenance, and counts as down until that ends.`
+    return [createFinding('MemberInMaintenance', message, remediation)]
   }
-  return [createFinding('MemberInMaintenance', `${label} is in maintenance, and counts as down until that ends.`,
-    `Once the work is done and the member is running, run \`lockkeeper maintenance end ${id}\`.`)]
+  const message = `${label} has been in maintenance for over an hour, ${formatMaintenance(maintenance)}.`
+  return [createFinding('MaintenanceOverdue', message, remediation)]
 }

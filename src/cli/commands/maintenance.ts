@@ -1,7 +1,8 @@
 import { Command } from 'commander'
 import { findHostMember, findMember } from '../../admission/find-member.ts'
-import { beginMaintenance, endMaintenance, retryWhileBlocked } from '../../admission/maintenance.ts'
+import { beginMaintenance, endMaintenance } from '../../admission/maintenance.ts'
 import type { WaitOptions } from '../../admission/maintenance.ts'
+import { describeOutage } from '../../admission/responses.ts'
 import { causesOutage, decideMaintenance } from '../../admission/rules/maintenance.ts'
 import { describeMaintenance, formatMember, isInMaintenance, voters } from '../../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember, Refusal, Wait } from '../../admission/rules/types.ts'
@@ -9,6 +10,8 @@ import { DEFAULT_REASON } from '../../admission/state/pause.ts'
 import { clusterOptions, maintenanceTimeoutOption } from '../../config/options.ts'
 import { note } from '../../config/parse.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
+import { hexId } from '../../lib/etcd.ts'
+import { poll } from '../../lib/poll.ts'
 import { describeInvoker } from '../../lib/privileges.ts'
 import { skipRepeats } from '../../lib/progress.ts'
 import { sanitize } from '../../lib/sanitize.ts'
@@ -17,11 +20,14 @@ import { readViewOrFail, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
 import { confirm } from '../confirm.ts'
+import { diagnoseOutage } from '../doctor/outage.ts'
 import { withOptions } from '../options.ts'
 import { printWait, printWarning } from '../output/warnings.ts'
+import { choosePlatform } from '../platform.ts'
 import type { TargetedFlags } from '../target.ts'
 
 const MEMBER_ARGUMENT = ['[member]', 'member name or ID (default: this host\'s member)'] as const
+const OUTAGE_POLL_MS = 1_000
 const REPLICA_ID = 'command line'
 const STATUS_HINT = 'Run `lockkeeper status`'
 const UNREACHABLE_HINT = 'If this host\'s member is down, run this command on another host, with the member\'s name'
@@ -113,7 +119,7 @@ async function begin (cluster: Cluster, nameOrId: string | undefined, flags: Beg
   if (result.isLeader && !isOutage) {
     printWarning('cannot confirm that another member has taken over as the leader. etcd tries again as it stops')
   }
-  const endCommandLine = nameOrId === undefined ? 'lockkeeper maintenance end' : 'lockkeeper maintenance end MEMBER'
+  const endCommandLine = `lockkeeper maintenance end${nameOrId === undefined ? '' : ` ${hexId(member.id)}`}`
   print(`${label} is in maintenance, and may go down. Once it has started again, run \`${endCommandLine}\``)
 }
 
@@ -129,7 +135,8 @@ async function end (cluster: Cluster, nameOrId: string | undefined, flags: EndFl
     throw toError(`cannot end the maintenance of ${label}`, result, hint)
   }
   if (isInMaintenance(view, member)) {
-    print(`${label} ${force ? 'is' : 'has caught up, and is'} no longer in maintenance`)
+    print(`${label} ${force ? 'is' : 'has caught up, and is'} no longer in maintenance. ` +
+      'Before it goes down again, it needs a new turn')
     return
   }
   const other = describeMaintenance(view)
@@ -143,11 +150,25 @@ function startWait ({ deps: { clock } }: Cluster, { timeout }: WaitFlags): () =>
   return () => ({ timeoutMs: deadlineMs - clock.now(), onWait })
 }
 
-/** Waits until etcd lists its members. Just after a boot, it does not even listen yet. */
-async function awaitView (cluster: Cluster, failure: string, options: WaitOptions): Promise<ClusterView> {
-  const result = await retryWhileBlocked(cluster, options, async view => ({ kind: 'read' as const, view }))
-  if (result.kind !== 'read') throw toError(failure, result)
-  return result.view
+/**
+ * Waits until etcd lists its members. Just after a boot, it does not even listen yet.
+ * @throws LockkeeperError at once if waiting cannot help, as when this host's member was removed while it was off
+ */
+async function awaitView (cluster: Cluster, failure: string, { timeoutMs, onWait }: WaitOptions): Promise<ClusterView> {
+  const { views, node } = cluster
+  const platform = node?.memberDir && choosePlatform(node.memberDir)
+  const view = await poll(async () => {
+    const current = await views.refresh()
+    if (current !== undefined) return current
+    const outage = describeOutage(views)
+    const { code, message, remediation } = await diagnoseOutage(cluster, platform)
+    const isFinal = code === 'MemberRemoved' || code === 'MemberFenced' || outage.reason === 'EtcdPermissionDenied'
+    if (isFinal) throw new RefusedError(`${failure}: ${message} ${remediation}`)
+    onWait?.(outage.detail)
+    return undefined
+  }, result => result !== undefined, { intervalMs: OUTAGE_POLL_MS, timeoutMs })
+  if (view === undefined) throw toError(failure, describeOutage(views))
+  return view
 }
 
 /** @throws UsageError if no member has that name, or if this host's member is not known */

@@ -199,8 +199,8 @@ async function findOmittedNames (certFile: string, names: readonly string[]): Pr
   const cert = await readFileIfExists(certFile) ?? ''
   const omitted = names.filter(name => !isValidForHost(cert, name))
   if (omitted.length === 0) return undefined
-  const message = `the issuer refused to add ${omitted.join(', ')} to ${certFile}. Correct the setting etcd-san, ` +
-    'or rejoin with a token that grants the CA keys'
+  const message = `the issuer refused to add ${omitted.join(', ')} to ${certFile}. If the setting etcd-san names the ` +
+    'host of a server or of another member, correct it. Otherwise rejoin with a token that grants the CA keys'
   return { message, isUsable: true }
 }
 

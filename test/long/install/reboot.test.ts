@@ -85,3 +85,12 @@ await t.test('an installer waits for another host\'s turn, but not for its own',
   t.has(await waiting, { code: 0 })
   t.same(await listRestarted(), [true, true, false])
 })
+
+await t.test('a host that was removed while it was off does not wait to end its turn', async t => {
+  await first.mustRun('lockkeeper maintenance begin')
+  await first.cutPower()
+  await second.mustRun(`lockkeeper member remove --yes ${first.name}`)
+  await first.boot()
+  t.match(await first.run('lockkeeper maintenance end --timeout=2m'), { output: /removed/ })
+  t.notMatch(await second.mustRun('lockkeeper status'), /maintenance/)
+})
