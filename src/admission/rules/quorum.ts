@@ -189,7 +189,7 @@ export function promotionBlocker (view: ClusterView, learner: ObservedMember): s
   const record = view.records.get(learner.id)
   if (record?.evictingAt !== undefined) return `eviction in progress: ${record.message ?? 'removal was requested'}`
   if (record?.dataLossReported === true) return 'the member lost its data and will be evicted'
-  return checkLearnerReady(view, learner) ?? checkClusterReady(view)
+  return checkLearnerReady(view, learner) ?? checkClusterReady(view, learner)
 }
 
 function checkLearnerReady (view: ClusterView, learner: ObservedMember): string | undefined {
@@ -222,11 +222,12 @@ function explainSilence ({ probeTimeoutMs }: ClusterView, { health }: ObservedMe
     : `${silence}: it is down, or its latency is too high for etcd's election-timeout`
 }
 
-function checkClusterReady (view: ClusterView): string | undefined {
+function checkClusterReady (view: ClusterView, learner: ObservedMember): string | undefined {
   const voterCount = voters(view).length
   const readyCount = readyVoters(view).length
   const newQuorum = quorum(voterCount + 1)
-  if (readyCount + 1 < newQuorum) {
+  const newReadyCount = isInMaintenance(view, learner) ? readyCount : readyCount + 1
+  if (newReadyCount < newQuorum) {
     return `only ${readyCount} of ${voterCount} voters are ready, and quorum would be ${newQuorum} after the ` +
       `promotion${missingVotersSuffix(view)}`
   }

@@ -83,6 +83,7 @@ t.test('a member in maintenance counts as down, although it runs', async t => {
   t.match(decideRemoval(view(three, inMaintenance(m3)), m2), waits)
   t.same(decideRemoval(view(three, inMaintenance(m3)), m3), { kind: 'remove' }, 'it can be removed itself')
   t.match(promotionBlocker(view([m3, learner('m4')], inMaintenance(m3)), learner('m4')), NAMES_M3)
+  t.ok(promotionBlocker(view([m1, learner('m4')], inMaintenance(learner('m4'))), learner('m4')), 'also as a learner')
   t.match(findDegradation(view(three, inMaintenance(m3))), waits)
   t.equal(assessQuorum(view([m1, dead(m2), m3], inMaintenance(m3))), 'confirmed', 'etcd still serves')
 })
