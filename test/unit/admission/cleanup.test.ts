@@ -153,7 +153,8 @@ t.test('keeps a voter that recovers while the join lock is being acquired', asyn
   })
   await cluster.clock.advance(2 * TIMEOUT_MS)
   t.same(cluster.changes, [])
-  t.ok(readHistory(), 'a removal was attempted')
+  t.ok(views.latest()?.records.has(target), 'a removal was attempted')
+  t.equal(readHistory(), undefined, 'but it is not in the history')
   t.equal(views.latest()?.records.get(target)?.removedAt, undefined)
 })
 

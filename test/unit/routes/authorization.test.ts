@@ -25,6 +25,8 @@ const ALLOWED_CALLERS: Record<string, readonly string[]> = {
   'GET /v1beta1/etcd/members/{id}': READERS,
   // The target is another node's member. members.test.ts covers joiners that remove their own.
   'DELETE /v1beta1/etcd/members/{id}': ['admin'],
+  'PUT /v1beta1/etcd/members/{id}/maintenance': ['admin'],
+  'DELETE /v1beta1/etcd/members/{id}/maintenance': ['admin'],
   'GET /v1beta1/admission': READERS,
   'GET /v1beta1/admission/history': READERS,
   'PUT /v1beta1/admission/pause': ['admin'],

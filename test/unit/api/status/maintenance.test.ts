@@ -46,7 +46,8 @@ t.test('a finding and a metric name the servers whose versions differ', async t 
   const older = { id: 'a', address: 'https://m1:9443', version: '0.1.0', caFingerprint: '' }
   const newer = { id: 'b', address: 'https://m2:9443', host: 'm2', version: '0.2.0', caFingerprint: '' }
   const cluster = view([m1, m2, m3], { replicas: [newer, older] })
-  t.match(collectFindings(cluster, policy), [{ message: '0.1.0 at https://m1:9443; 0.2.0 at https://m2:9443 (m2).' }])
+  const message = '0.1.0 at https://m1:9443; 0.2.0 at https://m2:9443 (m2).'
+  t.match(collectFindings(cluster, policy), [{ code: 'MixedServerVersions', message }])
   t.match(await scrape(cluster), 'lockkeeper_server_info{address="https://m1:9443",host="",version="0.1.0"} 1\n')
   t.same(collectFindings(view([m1, m2, m3], { replicas: [newer] }), policy), [])
 })

@@ -65,7 +65,7 @@ t.test('reports each problem with the expected severity', async t => {
       diagnoseCluster(view(voters, { replicas: separateReplicas }), policy),
       []
     ],
-    'different CAs at the same address': [diagnoseCluster(view(voters, { replicas }), policy), ['error'], /--pki-dir/],
+    'different CAs at the same address': [diagnoseCluster(view(voters, { replicas }), policy), ['error'], /ca\.key/],
     'etcd version without known bugs': [diagnoseVersion('3.6.14', 3), []],
     'etcd version that does not persist promotions':
       [diagnoseVersion('3.5.16', 3), ['warning', 'warning'], /#19557.*3\.5\.26/s],
