@@ -51,14 +51,16 @@ async function begin (
   const { simulation, random, etcd, checker } = testbed
   const deadlineMs = simulation.nowMs + BEGIN_TIMEOUT_MS
   let id: MemberId | undefined
-  for (; simulation.nowMs < deadlineMs; await sleep(testbed, RETRY_INTERVAL_MS)) {
+  while (simulation.nowMs < deadlineMs) {
     id ??= etcd.members.find(({ peerUrls }) => peerUrls.includes(node.peerUrl))?.id
-    if (id === undefined) continue
-    if (allowOutage) checker.acceptOutage(id)
-    const request = { memberId: id, allowOutage, ...REASON }
-    const options = { timeoutMs: random.pick([0, 0, 1_500]) }
-    const kind = await send(testbed, `begin ${spec.host}`, async service => service.beginMaintenance(request, options))
-    if (kind === 'begun' || kind === 'refuse') return { id, hasBegun: kind === 'begun' }
+    if (id !== undefined) {
+      if (allowOutage) checker.acceptOutage(id)
+      const request = { memberId: id, allowOutage, ...REASON }
+      const options = { timeoutMs: random.pick([0, 0, 1_500]) }
+      const kind = await send(testbed, `begin ${spec.host}`, async server => server.beginMaintenance(request, options))
+      if (kind === 'begun' || kind === 'refuse') return { id, hasBegun: kind === 'begun' }
+    }
+    await sleep(testbed, RETRY_INTERVAL_MS)
   }
   return { id, hasBegun: false }
 }
