@@ -1,6 +1,6 @@
 /**
  * Writes new keys through every member's JSON gateway, and prints each acknowledged key with the time in milliseconds.
- * Usage: steady-writer.ts DIRECTORY ADDRESS... The directory is one from `cert issue`. A file `stop` in it ends the run.
+ * Usage: steady-writer.ts DIRECTORY ADDRESS... The directory is from `cert issue`. A file `stop` in it ends the run.
  */
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'

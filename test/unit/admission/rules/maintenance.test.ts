@@ -45,7 +45,7 @@ const cases: Record<string, readonly [view: ClusterView, expected: string, detai
   'admission is paused': [view(three, { pause: { user: 'ops', reason: '', since: '' } }), 'begin'],
   'quorum is lost': [view([m1, dead(m2), dead(m3)], { stale: true }), 'NoQuorum'],
   'it is down already, during a join': [view([dead(m1), m2, m3, learner('m4')]), 'begin-at-once'],
-  'it is down already, and another has the turn': [view([dead(m1), m2, m3], inMaintenance(m3)), 'MaintenanceInProgress'],
+  'it is down, and another has the turn': [view([dead(m1), m2, m3], inMaintenance(m3)), 'MaintenanceInProgress'],
   'it is down already, and is being removed': [view([dead(m1), m2, m3], { lock: lockHeldFor('m1') }), 'JoinInProgress'],
   'it is down already, but is still joining': [view([dead(learner('m1')), m2, m3]), 'JoinInProgress'],
   'it is only silent, and the quorum may need it': [view([unreachable(m1), m2, dead(m3)]), 'MemberDown'],
