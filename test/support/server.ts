@@ -52,7 +52,8 @@ export type StatusOutput = MembershipStatus & { readonly admission: AdmissionSta
 /** Creates a directory that is removed at teardown. */
 export async function temporaryDirectory (t: Teardown): Promise<string> {
   const directory = await mkdtemp(join(tmpdir(), 'lockkeeper-'))
-  t.teardown(() => rm(directory, { recursive: true, force: true }))
+  // The upkeep of a member of the library may still be writing there.
+  t.teardown(() => rm(directory, { recursive: true, force: true, maxRetries: 3 }))
   return directory
 }
 
