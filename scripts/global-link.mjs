@@ -2,23 +2,29 @@ import { cpSync, existsSync, lstatSync, mkdirSync, readFileSync, realpathSync, u
 import { basename, join } from 'node:path'
 
 /**
- * Makes `npm install --global git+URL` work, which npm 11 gets wrong for every package that has a build script.
+ * Returns the package's directory in a global installation, if npm has replaced it with a link to this clone.
  *
- * npm prepares its temporary clone with a nested `npm install`. That inherits the global mode, so it replaces the
- * package's new directory with a link to the clone. npm would unpack through that link, and then delete the clone.
+ * npm 11 gets `npm install --global git+URL` wrong for every package that has a build script. It prepares its temporary
+ * clone with a nested `npm install`. That inherits the global mode, so it replaces the package's new directory with a
+ * link to the clone. npm would unpack through that link, and then delete the clone.
  */
-export function undoGlobalLink () {
-  const { npm_config_global_prefix: prefix, npm_package_name: name, _PACOTE_NO_PREPARE_: nested } = process.env
+export function findGlobalLink () {
+  const { npm_config_global_prefix: prefix, npm_package_name: name } = process.env
   const clone = realpathSync('.')
-  // The nested command still needs its link. `prepare` runs once more after it. `npm link` runs in a checkout.
-  if (prefix === undefined || name === undefined || nested !== undefined) return
-  if (!basename(clone).startsWith('git-clone')) return
+  // `npm link` runs in a checkout.
+  if (prefix === undefined || name === undefined || !basename(clone).startsWith('git-clone')) return undefined
   const target = join(prefix, 'lib', 'node_modules', name)
   const isLink = lstatSync(target, { throwIfNoEntry: false })?.isSymbolicLink() === true
-  if (!isLink || !existsSync(target) || realpathSync(target) !== clone) return
+  return isLink && existsSync(target) && realpathSync(target) === clone ? target : undefined
+}
+
+/**
+ * Replaces the link with an empty directory. Until then, npm may be unpacking dependencies into the clone.
+ * @param {string} target the package's directory
+ */
+export function undoGlobalLink (target) {
   unlinkSync(target)
   mkdirSync(target)
-  restoreDependencies(target)
 }
 
 /**
@@ -26,7 +32,7 @@ export function undoGlobalLink () {
  * their install scripts, and fails if one is missing.
  * @param {string} target the package's directory
  */
-function restoreDependencies (target) {
+export function restoreDependencies (target) {
   /** @type {unknown} */
   const lockfile = JSON.parse(readFileSync('package-lock.json', 'utf8'))
   const { packages } = /** @type {{ packages: Record<string, { dev?: boolean }> }} */ (lockfile)

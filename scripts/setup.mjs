@@ -5,7 +5,7 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync, statSync, symlinkSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
-import { undoGlobalLink } from './global-link.mjs'
+import { findGlobalLink, restoreDependencies, undoGlobalLink } from './global-link.mjs'
 
 process.chdir(fileURLToPath(new URL('..', import.meta.url)))
 
@@ -19,7 +19,12 @@ if (process.platform !== 'linux' && !isBuildOnly) {
   process.exit(1)
 }
 
-if (event === 'prepare') undoGlobalLink()
+const globalLink = event === 'prepare' ? findGlobalLink() : undefined
+if (globalLink !== undefined) {
+  // The nested `npm install` still needs its link. `prepare` runs once more after it.
+  if (process.env['_PACOTE_NO_PREPARE_'] !== undefined) process.exit(0)
+  undoGlobalLink(globalLink)
+}
 
 /** npm writes this file last, so it is missing after an interrupted installation. */
 const installed = statSync('node_modules/.package-lock.json', { throwIfNoEntry: false })
@@ -32,6 +37,7 @@ if (installed === undefined || installed.mtimeMs < statSync('package-lock.json')
   if (error !== undefined) console.error(`setup: cannot run npm: ${error.message}`)
   if (status !== 0) process.exit(1)
 }
+if (globalLink !== undefined) restoreDependencies(globalLink)
 
 const { register } = await import('tsx/esm/api')
 register()
