@@ -63,7 +63,7 @@ await t.test('the same works after --new-ca, once the mistaken cluster has been 
   await second.mustRun(`./lockkeeper install member --rejoin ${await createToken(third)}`)
 
   t.match(await first.run('lockkeeper member unfence --yes'), { code: 3, output: '"Undo a fence" in docs/backup.md' })
-  t.match(await first.mustRun(`${restoreOldData} --dry-run`), 'cannot be fenced without its CA key')
+  t.match(await first.run(`${restoreOldData} --yes`), { code: 3, output: 'lacks the CA key that could stop it' })
   const stop = capture(/has other CAs, first run `([^`]+)`.* the same for `lockkeeper`/, guide)
   for (const machine of [second, third]) await machine.mustRun(`${stop} && ${stop.replace('etcd', 'lockkeeper')}`)
   await first.mustRun(`${restoreOldData} --yes`)

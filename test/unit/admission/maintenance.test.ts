@@ -101,7 +101,7 @@ t.test('a removal that fails is not in the history', async t => {
   t.same(reportJoins(fixture.views.latest()!).joins, [])
 })
 
-t.test('a malformed key is nobody\'s turn', async t => {
+t.test('a malformed key blocks no turn', async t => {
   const fixture = await setUpCluster(t)
   await write(fixture, { op: 'put', key: MAINTENANCE_KEY, value: '{' })
   t.match(await begin(fixture, m1), { kind: 'begun' })

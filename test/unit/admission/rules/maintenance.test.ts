@@ -96,9 +96,9 @@ t.test('a member in maintenance never counts as dead', async t => {
 
   const decide = (overrides: Partial<JoinRequest>): object =>
     decideJoin(cluster, request('m3', overrides), { policy: { ...policy, deadMemberTimeoutMs: 1 }, mustYield: false })
-  t.match(decide({}), { kind: 'wait', isJoinerSpecific: true, detail: NAMES_M3 }, 'a stranger does not replace it')
-  t.match(decide({ node: 'm9' }), { reason: 'PeerURLInUse' }, 'nor does one wait for its cleanup')
-  t.match(decide({ secretHash: 'secret' }), { kind: 'replace' }, 'its owner does')
+  t.match(decide({}), { kind: 'wait', isJoinerSpecific: true, detail: NAMES_M3 }, 'a joiner needs proof')
+  t.match(decide({ node: 'm9' }), { reason: 'PeerURLInUse' }, 'no joiner waits for its cleanup')
+  t.match(decide({ secretHash: 'secret' }), { kind: 'replace' }, 'its owner replaces it')
   t.match(decide({ hostProof: { kind: 'challenge', member: m3.id } }), { kind: 'replace' }, 'and so does its host')
 })
 
