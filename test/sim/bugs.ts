@@ -162,6 +162,11 @@ export const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     file: 'src/admission/rules/maintenance.ts',
     from: ' || isPending(member)',
     to: ''
+  }, {
+    // This rule would otherwise keep the learner from being promoted.
+    file: 'src/admission/rules/quorum.ts',
+    from: 'isInMaintenance(view, learner) ? readyCount : readyCount + 1',
+    to: 'readyCount + 1'
   }],
   'a maintenance that begins without a proof': [{
     file: 'src/admission/maintenance.ts',

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import t from 'tap'
 import type { FenceNotice, FenceReport } from '../../../src/member/api/fence-schemas.ts'
 import { FENCES_PATH, ORDERS_PATH } from '../../../src/member/fencing/client.ts'
-import { signOrder } from '../../../src/member/fencing/notice.ts'
+import { isAuthenticNotice, signOrder } from '../../../src/member/fencing/notice.ts'
 import { issueTimeMs, MIN_SERVING_MS } from '../../../src/member/fencing/rules.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { buildEtcdTools } from '../../support/etcd-releases.ts'
@@ -123,9 +123,16 @@ t.test('a restore that could not reach a serving cluster', async t => {
   })
 
   await t.test('stays fenced after a `fence` with a wrong key, and one with a wrong ID leaves no notice', async t => {
-    const { notices } = await fetchReport(second)
     await second.mustRun(`echo '${(await createCa('other')).key}' > other.key`)
-    t.match(await second.run(`lockkeeper fence --yes --ca-key other.key ${copyId}`), { code: 2, output: 'another key' })
+    // The command also signs with its own cluster's key, which the copy shares.
+    await second.mustRun(`lockkeeper fence --yes --ca-key other.key ${copyId}`)
+    const ownKey = await second.mustRun('cat /var/lib/etcd/pki/ca.key')
+    const { notices } = await until('the server publishes a notice under each key', async () => {
+      const report = await fetchReport(second)
+      return report.notices.length === 2 && report
+    })
+    t.ok(notices.some(published => isAuthenticNotice(published, ownKey)), 'the copy still obeys one of them')
+    t.notOk(await spare.check('pgrep -x etcd'))
     t.match(await second.run('lockkeeper fence --yes --host 192.0.2.1 abc'), { code: 1, output: 'none of its members' })
     await second.mustRun('lockkeeper fence --yes --assume-lost --host 192.0.2.1 abc')
     t.same((await fetchReport(second)).notices, notices)
