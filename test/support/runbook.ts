@@ -16,7 +16,7 @@ export function readSection (page: string, heading: string): string {
 }
 
 /**
- * Runs the blocks of a section in order. `TOKEN` stands for the output of the last `token create`.
+ * Runs the blocks of a section in order. `TOKEN` stands for the last line from a block with `token create`.
  * @param page the name of the file
  * @param values the text for other placeholders
  * @returns the standard output of each block on each of its machines
@@ -34,7 +34,7 @@ export async function followRunbook (
       const piped = commands.replace(/^.* --token-file -$/gm, 'echo TOKEN | $&')
       const script = [...replacements].reduce((done, [name, value]) => done.replace(name, value), piped)
       const output = await machine.mustRun(`(set -e; ${script}) 2> stderr.log || { cat stderr.log; exit 1; }`)
-      if (commands.includes('token create')) replacements.set('TOKEN', output.trim())
+      if (commands.includes('token create')) replacements.set('TOKEN', output.trim().split('\n').at(-1)!)
       outputs.push(output.trim())
     }
   }

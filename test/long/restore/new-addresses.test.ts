@@ -37,12 +37,9 @@ t.test('the survivor keeps its client port, and members whose old peer URL looks
   const withAddress = (machine: Machine): Pick<Machine, 'mustRun'> => ({
     mustRun: async command => machine.mustRun(`ADDRESS=${toNewAddress(machine)}; ${command}`)
   })
-  const withToken = (machine: Machine): Pick<Machine, 'mustRun'> => ({
-    mustRun: async command => withAddress(machine).mustRun(`echo ${await createToken(first)} | { ${command}; }`)
-  })
   await followRunbook('runbooks.md', 'The hosts have new addresses', {
     'On the surviving host': [withAddress(first)],
-    'On every other host, with that token': [wildcard, named].map(withToken)
+    'On every other host, with that token': [wildcard, named].map(withAddress)
   }, { 'lockkeeper restore': 'lockkeeper restore --yes --assume-lost' }) // There is no terminal for the prompt.
 
   await Promise.all(machines.map(async machine => machine.reboot()))
