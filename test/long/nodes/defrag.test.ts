@@ -235,6 +235,8 @@ t.test('clears a NOSPACE alarm once there is room, and joins resume', async t =>
 
 t.test('status and a starting server name the step that clears a database full of history', async t => {
   const { first, etcd } = await setUp(t, SMALL_QUOTA, 1)
+  // Large values leave so many free pages that a plain defragmentation may make enough room.
+  for (let count = 0; count < 330; count++) await etcd.client.put('key').value('x'.repeat(20_000))
   await fill(etcd, () => 'key')
   const advice = /`lockkeeper defrag --compact`.*never compacted/
   const { stdout } = await lockkeeper('status', ...accessFlags(first))
