@@ -200,7 +200,10 @@ t.test('members of an attached cluster inherit flags that etcd does not expose',
   t.match(adopted, /QUOTA_BACKEND_BYTES=8589934592$[^]*HEARTBEAT_INTERVAL=250$/m, 'also when adopted')
 
   await first.mustRun('lockkeeper settings unset heartbeat-interval election-timeout')
-  t.match(await third.mustRun(`./lockkeeper install member ${token}`), /cannot read .*heartbeat-interval/)
+  await third.mustRun(`./lockkeeper install member ${token}`)
+  t.match(await third.mustRun('cat /var/lib/etcd/etcd.env'), /HEARTBEAT_INTERVAL=250$[^]*ELECTION_TIMEOUT=2500$/m,
+    'also without the settings, because the server has read the flags itself')
+  await third.mustRun('lockkeeper install member --yes -- --heartbeat-interval=100')
   t.match(await first.run('lockkeeper doctor --json'),
     { code: 1, output: /"SettingDrift".*different values of --heartbeat-interval/s })
 })
