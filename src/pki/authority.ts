@@ -2,13 +2,13 @@
  * Inspects CA certificates, following Go's crypto/x509, which etcd uses. A bundle is a PEM file of trusted
  * certificates. If a bundle is used for signing, the signing certificate comes first.
  */
-import type { X509Certificate } from 'node:crypto'
+import { X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import { AsnConvert } from '@peculiar/asn1-schema'
 import * as asn1 from '@peculiar/asn1-x509'
 import { containsAddress, createAddressSet, normalizeHost } from '../lib/net.ts'
 import { hasSupportedKey, isSamePublicKey, MIN_RSA_BITS } from './key-types.ts'
-import { parseBundle, parseCertificate } from './pem.ts'
+import { parseBundle } from './pem.ts'
 import { expiresAfter } from './validity.ts'
 
 export type Usage = 'server' | 'client'
@@ -18,8 +18,6 @@ export const USAGE_OIDS = { server: '1.3.6.1.5.5.7.3.1', client: '1.3.6.1.5.5.7.
 
 /** Exceeds any real chain length. Bounds the work on hostile input and on cycles of cross-signed CAs. */
 const MAX_CHAIN_LENGTH = 10
-
-const parsedExtensions = new WeakMap<X509Certificate, readonly asn1.Extension[]>()
 
 /** Returns the first certificate of a PEM file, followed by as many of its issuers as the file contains. */
 export function buildChain (bundle: string): X509Certificate[] {
@@ -79,7 +77,7 @@ export function includesRoot (bundle: string): boolean {
 
 /** Reports whether both Go and OpenSSL recognize a CA in the bundle as the direct issuer of a PEM certificate. */
 export function isIssuedBy (cert: string, bundle: string): boolean {
-  const leaf = parseCertificate(cert)
+  const leaf = new X509Certificate(cert)
   return parseBundle(bundle).some(ca => leaf.checkIssued(ca) && isSignedBy(leaf, ca))
 }
 
@@ -137,7 +135,7 @@ export function allowsUsage (cert: X509Certificate, usage: Usage): boolean {
  * @returns an error message with the CA's subject and a remedy, or undefined if the CA is usable
  */
 export function validateCa (bundle: string, usages: readonly Usage[]): string | undefined {
-  const ca = parseCertificate(bundle)
+  const ca = new X509Certificate(bundle)
   const name = `the CA certificate "${formatName(ca.subject)}"`
   if (Date.now() > Date.parse(ca.validTo)) return `${name} expired on ${ca.validTo}. Renew it`
   if (Date.now() < Date.parse(ca.validFrom)) return `${name} is not valid before ${ca.validFrom}. Check the clock`
@@ -199,10 +197,7 @@ function matchSubtrees (name: string, subtrees: readonly asn1.GeneralSubtree[] =
 
 /** Returns a certificate's extensions, without parsing their values. */
 export function parseExtensions (cert: X509Certificate): readonly asn1.Extension[] {
-  const extensions = parsedExtensions.get(cert) ??
-    AsnConvert.parse(cert.raw, asn1.Certificate).tbsCertificate.extensions ?? []
-  parsedExtensions.set(cert, extensions)
-  return extensions
+  return AsnConvert.parse(cert.raw, asn1.Certificate).tbsCertificate.extensions ?? []
 }
 
 /** Parses one extension only. @peculiar/x509 parses them all, and throws on name types that it does not know. */

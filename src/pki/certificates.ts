@@ -14,7 +14,6 @@ import {
 import type { Usage } from './authority.ts'
 import { validateKeyPair } from './key-pair.ts'
 import { CURVES } from './key-types.ts'
-import { parseCertificate } from './pem.ts'
 import { CLOCK_SKEW_MS, DEFAULT_CERT_TTL_MS, readValidity, renewalTimeMs } from './validity.ts'
 
 export { fingerprint } from './fingerprint.ts'
@@ -92,7 +91,7 @@ export async function createCa (commonName: string, now = new Date()): Promise<C
  * UTC, so that nodes that renew it on the same day agree.
  */
 export async function reissueCa (ca: CertifiedKey, now = new Date()): Promise<string> {
-  const der = new Uint8Array(parseCertificate(ca.cert).raw)
+  const der = new Uint8Array(new X509Certificate(ca.cert).raw)
   const { subjectName, publicKey, notBefore, extensions } = new x509.X509Certificate(der)
   const todayMs = now.getTime() - now.getTime() % DAY_MS
   return signAs(ca, {
@@ -111,8 +110,8 @@ export async function reissueCa (ca: CertifiedKey, now = new Date()): Promise<st
  * @param caCert a PEM bundle that begins with the CA to certify
  */
 export async function crossSignCa (caCert: string, signer: CertifiedKey, now = new Date()): Promise<string> {
-  const subject = parseCertificate(caCert)
-  const issuer = parseCertificate(signer.cert)
+  const subject = new X509Certificate(caCert)
+  const issuer = new X509Certificate(signer.cert)
   const { subjectName, publicKey } = new x509.X509Certificate(new Uint8Array(subject.raw))
   const [keyId, issuerKeyId] = [subject, issuer].map(subjectKeyId)
   const extensions: x509.Extension[] = [
@@ -167,7 +166,7 @@ export async function createCsr (
 export async function signCertificate (
   ca: Issuer, publicKey: KeyObject, request: LeafRequest, now = new Date()
 ): Promise<string> {
-  const issuer = parseCertificate(ca.cert)
+  const issuer = new X509Certificate(ca.cert)
   // Copy the CA's key ID instead of recomputing it (RFC 5280, 4.2.1.2), because the hash varies: Go 1.25 and later use
   // SHA-256, and earlier versions use SHA-1.
   const issuerKeyId = subjectKeyId(issuer)
@@ -195,7 +194,7 @@ export async function signCertificate (
 async function signAs (
   ca: CertifiedKey, fields: Omit<x509.X509CertificateCreateWithKeyParams, 'issuer' | 'signingKey' | 'signingAlgorithm'>
 ): Promise<string> {
-  const issuer = new x509.X509Certificate(new Uint8Array(parseCertificate(ca.cert).raw)).subjectName
+  const issuer = new x509.X509Certificate(new Uint8Array(new X509Certificate(ca.cert).raw)).subjectName
   const signingKey = await importSigningKey(ca.key)
   const signer = { issuer, signingKey, signingAlgorithm: { ...signingKey.algorithm, hash: 'SHA-256' } }
   return certificateToPem(await x509.X509CertificateGenerator.create({ ...fields, ...signer }))
@@ -220,7 +219,7 @@ export function renewalCause (
 ): string | undefined {
   if (validateKeyPair(leaf) !== undefined) return 'it is corrupt'
   if (!isIssuedBy(leaf.cert, ca)) return 'it was issued by another CA'
-  const { validFrom, validTo } = parseCertificate(leaf.cert)
+  const { validFrom, validTo } = new X509Certificate(leaf.cert)
   const validity = readValidity(leaf.cert)
   // A certificate that expires together with its CA cannot be extended.
   const canExtend = validity.notAfterMs !== readValidity(ca).notAfterMs
@@ -234,7 +233,7 @@ export function renewalCause (
 
 /** Reports whether a certificate is valid for a host name or IP address. Like Go, it ignores the common name. */
 export function isValidForHost (cert: string | Buffer, host: string): boolean {
-  const certificate = typeof cert === 'string' ? parseCertificate(cert) : new X509Certificate(cert)
+  const certificate = new X509Certificate(cert)
   const name = normalizeHost(host)
   const match = isIP(name) === 0 ? certificate.checkHost(name, { subject: 'never' }) : certificate.checkIP(name)
   return match !== undefined
@@ -248,7 +247,7 @@ export function isValidForHost (cert: string | Buffer, host: string): boolean {
 export function validatePeerCertificate (
   cert: string, host: string, nowMs = Date.now(), onlyUsage?: 'server' | 'client'
 ): string | undefined {
-  const certificate = parseCertificate(cert)
+  const certificate = new X509Certificate(cert)
   const { validFrom, validTo } = certificate
   if (nowMs > Date.parse(validTo)) return `has expired (${validTo})`
   if (nowMs < Date.parse(validFrom)) return `is not valid before ${validFrom}. Check the system clock`
@@ -265,7 +264,7 @@ export function validatePeerCertificate (
 /** Returns the DNS names and IP addresses among a certificate's subject alternative names. */
 export function subjectAltNames (cert: string): string[] {
   // Node escapes commas within a name, so splitting is safe.
-  const entries = parseCertificate(cert).subjectAltName?.split(', ') ?? []
+  const entries = new X509Certificate(cert).subjectAltName?.split(', ') ?? []
   return entries.flatMap(entry => /^(?:DNS|IP Address):(.+)$/.exec(entry)?.[1] ?? []).map(normalizeHost)
 }
 

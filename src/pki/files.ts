@@ -55,27 +55,24 @@ export async function readPair (files: KeyPairPaths): Promise<CertifiedKey | und
     const [present, missing] = cert === undefined ? [files.key, files.cert] : [files.cert, files.key]
     throw new PkiError(`${missing} is missing, but ${present} exists`, { hint: 'Restore the missing file' })
   }
-  const ordered = orderBundle(cert, key)
-  if (ordered !== undefined) return { cert: ordered, key }
-  const pair = { cert, key }
+  const pair = { cert: orderBundle(cert, key), key }
   const problem = validateKeyPair(pair)
   if (problem !== undefined) throw new PkiError(`cannot use ${files.cert} and ${files.key}: ${problem}`)
   return pair
 }
 
-/** Moves the certificate of a key to the front. Returns undefined if the bundle has none. */
-function orderBundle (bundle: string, key: string): string | undefined {
+function orderBundle (bundle: string, key: string): string {
   let privateKey: KeyObject
   try {
     privateKey = createPrivateKey(key)
   } catch {
-    return undefined // `validateKeyPair` reports the invalid key.
+    return bundle // `validateKeyPair` reports the invalid key.
   }
   const certs = parseBundle(bundle)
   // A CA that was renewed with the same key may appear twice.
   const [matching] = certs.filter(cert => cert.checkPrivateKey(privateKey))
     .sort((a, b) => Date.parse(b.validTo) - Date.parse(a.validTo))
-  return matching && [matching, ...certs.filter(cert => cert !== matching)].join('')
+  return matching === undefined ? bundle : [matching, ...certs.filter(cert => cert !== matching)].join('')
 }
 
 /** Writes a key and then its certificate, so that a crash never leaves a certificate without a key. */

@@ -2,14 +2,9 @@
  * PEM (RFC 7468), parsed in linear time. @peculiar/x509 3.1 parses PEM with a regular expression that backtracks
  * exponentially, so it must only ever receive the DER returned here.
  */
-import { createHash, X509Certificate } from 'node:crypto'
+import { X509Certificate } from 'node:crypto'
 
 const DER_SEQUENCE = 0x30
-/** Exceeds the number of certificate files that a member has during a rotation. */
-const MAX_CACHED_TEXTS = 32
-
-const parseFirstCached = cacheByText(text => new X509Certificate(text))
-const parseAllCached = cacheByText(parseAll)
 
 /**
  * Extracts the blocks with the given label, such as `CERTIFICATE`. Like Go's encoding/pem, it skips other blocks,
@@ -35,20 +30,8 @@ export function certificatesOnly (text: string): string {
   }).join('')
 }
 
-/**
- * Parses the first certificate in a PEM file.
- * @throws Error if there is none, or if it is malformed
- */
-export function parseCertificate (text: string): X509Certificate {
-  return parseFirstCached(text)
-}
-
 /** Parses the certificates in a PEM file, skipping invalid ones as Go's `AppendCertsFromPEM` does. */
 export function parseBundle (bundle: string): X509Certificate[] {
-  return [...parseAllCached(bundle)]
-}
-
-function parseAll (bundle: string): X509Certificate[] {
   return decodePem(bundle, 'CERTIFICATE').flatMap(der => {
     try {
       const cert = new X509Certificate(der)
@@ -58,17 +41,4 @@ function parseAll (bundle: string): X509Certificate[] {
       return []
     }
   })
-}
-
-/** Keeps a parser's latest results. OpenSSL 3 parses slowly, and one renewal inspects the same CA dozens of times. */
-function cacheByText<T> (parse: (text: string) => T): (text: string) => T {
-  const results = new Map<string, T>()
-  return text => {
-    // The text itself is not retained, because a combined file also contains a private key.
-    const digest = createHash('sha256').update(text).digest('base64')
-    const result = results.get(digest) ?? parse(text)
-    if (results.size >= MAX_CACHED_TEXTS) results.clear()
-    results.set(digest, result)
-    return result
-  }
 }

@@ -1,6 +1,5 @@
 /** Validity periods, and the schedule on which certificates are renewed. */
 import { X509Certificate } from 'node:crypto'
-import { parseCertificate } from './pem.ts'
 
 const DAY_MS = 24 * 3_600_000
 
@@ -25,7 +24,7 @@ export interface Validity {
 
 /** Returns the validity period of a PEM or DER certificate. */
 export function readValidity (cert: string | Buffer): Validity {
-  const { validFrom, validTo } = typeof cert === 'string' ? parseCertificate(cert) : new X509Certificate(cert)
+  const { validFrom, validTo } = new X509Certificate(cert)
   return { notBeforeMs: Date.parse(validFrom), notAfterMs: Date.parse(validTo) }
 }
 
