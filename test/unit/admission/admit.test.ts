@@ -175,13 +175,14 @@ t.test('completes a replacement after the request has timed out', async t => {
 })
 
 t.test('reports the removal of a replaced voter only once etcd has applied it', async t => {
-  const { cluster, join, m3 } = await setUpDeadVoter(t)
+  const { cluster, join, m3, views } = await setUpDeadVoter(t)
   cluster.removalsToReject = 1
   join('m3')
   await cluster.clock.advance(5_000)
   t.same(cluster.steps.filter(step => step.startsWith('replaced')), [`replaced ${m3}`, `replaced ${m3}`])
   t.same(cluster.reportedChanges.map(({ kind }) => kind), ['removed', 'admitted'])
   t.match(cluster.reportedChanges[0], { member: m3, node: 'm3' })
+  t.match(views.latest()?.records.get(m3), { removedAt: String, removedBy: 'm3', message: /joined again/ })
 })
 
 t.test('releases the lock if etcd never accepts the replacement', async t => {
