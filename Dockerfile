@@ -1,5 +1,5 @@
 # A minimal image: the Lockkeeper executable, its shared libraries, and etcd with its tools.
-ARG ETCD_TAG=v3.6.17
+ARG ETCD_TAG=v3.6.18
 ARG NODE_TAG=24-slim
 FROM quay.io/coreos/etcd:${ETCD_TAG} AS etcd
 

@@ -8,7 +8,7 @@
 # The etcd members use plain HTTP on a private network. Only the join API is published.
 
 x-etcd: &etcd
-  image: quay.io/coreos/etcd:${ETCD_TAG:-v3.6.17}
+  image: quay.io/coreos/etcd:${ETCD_TAG:-v3.6.18}
   restart: unless-stopped
   # etcd waits 7 s for open watches, and only then transfers leadership. Docker's default is 10 s.
   stop_grace_period: 30s
@@ -93,7 +93,7 @@ services:
     build:
       context: .
       args:
-        ETCD_TAG: ${ETCD_TAG:-v3.6.17}
+        ETCD_TAG: ${ETCD_TAG:-v3.6.18}
         NODE_TAG: ${NODE_TAG:-24-slim}
     depends_on:
       etcd1: { condition: service_healthy }

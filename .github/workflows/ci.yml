@@ -19,12 +19,10 @@ jobs:
       fail-fast: false
       matrix:
         node: [20, 22, 24, 26]
-        etcd: [3.6.17]
+        # The release that the installer downloads, and that the images have.
+        etcd: [3.6.18]
         include:
           - { node: 24, etcd: 3.5.37 }
-          # The release that the installer and `npm start` download.
-          - { node: 24, etcd: 3.6.14 }
-          - { node: 24, etcd: 3.6.18 }
           - { node: 24, etcd: 3.7.5 }
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0

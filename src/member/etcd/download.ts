@@ -19,11 +19,11 @@ export interface EtcdRelease {
 }
 
 export const PINNED_RELEASE: EtcdRelease = {
-  version: '3.6.14',
+  version: '3.6.18',
   baseUrl: 'https://github.com/etcd-io/etcd/releases/download',
   sha256: {
-    'linux-x64': 'ffe840ff9295808e88cce2794a18a5ac87f12a5203c8314d0bf6aa119b41bac5',
-    'linux-arm64': 'fa1b80565ee6fc2df1ae6f57a508b221f3ecc7d591c317c581cd8281b0842b3e'
+    'linux-x64': '3482439e0971c6f538b477356fc86825c3a792d2a8d5e67b15550b552e35f3cb',
+    'linux-arm64': '99804bec39d07ab315e28e37c0428d6da995908d81b8a21a5cfd91b2f3a5c577'
   }
 }
 
