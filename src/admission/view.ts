@@ -3,7 +3,7 @@
  * loop performs all refreshes, so the read load on etcd does not depend on the number of waiting joiners.
  */
 import { hexId, memberId } from '../lib/etcd.ts'
-import type { EtcdFailure, MemberId } from '../lib/etcd.ts'
+import type { EtcdFailure, MemberId, WatchEvent } from '../lib/etcd.ts'
 import { PROBE_TIMEOUT_MS, READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { failureToWait } from './failures.ts'
 import { createMemberObserver } from './observer.ts'
@@ -17,6 +17,7 @@ import { MIN_PROBE_TIMEOUT_MS } from './rules/timing.ts'
 import { ALARMS, mustWait } from './rules/types.ts'
 import type { Alarm, ClusterView, ObservedMember, Wait } from './rules/types.ts'
 import { createDecoder } from './state/codec.ts'
+import { isHistoryKey } from './state/history.ts'
 import { LOCK_KEY } from './state/join-lock.ts'
 import { buildStateReads, createEmptyState, decodeState, findNewestLease } from './state/read.ts'
 
@@ -137,10 +138,10 @@ export function startViewCache (deps: AdmissionDeps, known: LocalKnowledge = {})
 
   const polling = poll()
   const unsubscribe = store.onChange(event => {
-    const isLockChange = event.kind === 'keys' && event.keys.includes(LOCK_KEY)
-    unreadChange = isLockChange ? 'lock' : unreadChange ?? 'other'
+    const change = classifyChange(event)
+    if (unreadChange !== 'lock') unreadChange = change ?? unreadChange
     // If this replica noticed a released lock late, its joiner could lose its turn to one on another replica.
-    if (isIdle || isLockChange) sleepAbort.abort('changed')
+    if (change === 'lock' || (change === 'other' && isIdle)) sleepAbort.abort('changed')
   })
   const refresh = async (timeoutFactor = 1): Promise<ClusterView | undefined> => new Promise(resolve => {
     if (closed.signal.aborted) { resolve(undefined); return }
@@ -162,6 +163,13 @@ export function startViewCache (deps: AdmissionDeps, known: LocalKnowledge = {})
       await polling
     }
   }
+}
+
+/** The history is not part of the view. */
+function classifyChange (event: WatchEvent): UnreadChange {
+  if (event.kind !== 'keys') return 'other'
+  if (event.keys.includes(LOCK_KEY)) return 'lock'
+  return event.keys.every(isHistoryKey) ? undefined : 'other'
 }
 
 function chooseProbeOptions (waiters: readonly PendingRefresh[]): ProbeOptions {

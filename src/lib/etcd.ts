@@ -130,7 +130,8 @@ export type Compare =
 
 export type ReadOp =
   | { readonly op: 'get', readonly key: string }
-  | { readonly op: 'range', readonly prefix: string, readonly minModRevision?: bigint }
+  /** `newest` limits the result to that many keys, and orders them by create revision, newest first. */
+  | { readonly op: 'range', readonly prefix: string, readonly minModRevision?: bigint, readonly newest?: number }
 
 export type Op =
   | ReadOp

@@ -54,10 +54,12 @@ export function createMemoryStore (): MemoryStore {
   function read (op: Op): readonly KeyValue[] {
     if (op.op === 'get') return [...pairs.values()].filter(pair => pair.key === op.key)
     if (op.op !== 'range') return []
-    const { prefix, minModRevision = 0n } = op
-    return [...pairs.values()]
+    const { prefix, minModRevision = 0n, newest } = op
+    const found = [...pairs.values()]
       .filter(({ key, modRevision }) => key.startsWith(prefix) && modRevision >= minModRevision)
       .sort((a, b) => a.key < b.key ? -1 : 1)
+    if (newest === undefined) return found
+    return found.sort((a, b) => Number(b.createRevision - a.createRevision)).slice(0, newest)
   }
 
   function apply (txn: Txn): EtcdResult<TxnReply> {

@@ -55,7 +55,8 @@ function encodeOp (op: Op, serializable: boolean): IRequestOp {
         key: encodeKey(op.prefix), range_end: prefixRangeEnd(KEY_PREFIX + op.prefix), serializable
       }
       if (op.minModRevision !== undefined) range.min_mod_revision = op.minModRevision.toString()
-      return { request_range: range }
+      if (op.newest === undefined) return { request_range: range }
+      return { request_range: { ...range, limit: op.newest, sort_target: 'Create', sort_order: 'Descend' } }
     }
     case 'put':
       return { request_put: { key: encodeKey(op.key), value: Buffer.from(op.value), lease: op.leaseId ?? '0' } }
