@@ -2,13 +2,13 @@
 import { isIP } from 'node:net'
 import { join } from 'node:path'
 import type { ClusterView } from '../../admission/rules/types.ts'
-import { requestVerified } from '../../api/client/http.ts'
+import { requestCertified, requestVerified } from '../../api/client/http.ts'
 import { identifyResponder } from '../../api/client/identify.ts'
 import type { DialResult } from '../../lib/dial.ts'
 import { isStarted, PEER_PORT } from '../../lib/etcd.ts'
 import type { Member } from '../../lib/etcd.ts'
 import { BOOLEAN, jsonParser } from '../../lib/json.ts'
-import { formatUrl, isLocalAddress, listHosts } from '../../lib/net.ts'
+import { formatUrl, isLocalAddress, listHosts, urlHost } from '../../lib/net.ts'
 import { readStateFile } from '../../lib/state-file.ts'
 import type { K0sConfig } from './config.ts'
 import { findLocalMember } from './local-member.ts'
@@ -100,10 +100,11 @@ export async function findControllersWithData (urls: readonly string[], caCert: 
   return urls.filter((_, index) => statements[index] === true)
 }
 
+/** Behind NAT, a server's certificate lacks the address that is dialed. A statement can only cause a refusal. */
 async function statesData (url: string, caCert: string): Promise<boolean> {
   const options = { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS), maxBodyLength: MAX_BODY_LENGTH }
   try {
-    const { text } = await requestVerified(new URL(DATA_PATH, url), caCert, options)
+    const { text } = await requestCertified(new URL(DATA_PATH, url), caCert, urlHost(url), options)
     return parseDataStatement(text)?.hasData === true
   } catch {
     return false

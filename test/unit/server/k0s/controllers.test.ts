@@ -4,7 +4,9 @@ import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import type { Test } from 'tap'
 import { createCa, issueCertificate, MEMBER_PROFILE } from '../../../../src/pki/certificates.ts'
-import { dialFormerPeers, isAnyControllerServing, listCandidateUrls } from '../../../../src/server/k0s/controllers.ts'
+import {
+  dialFormerPeers, findControllersWithData, isAnyControllerServing, listCandidateUrls
+} from '../../../../src/server/k0s/controllers.ts'
 import { freeUrl } from '../../../support/free-url.ts'
 
 const [ca, otherCa] = await Promise.all([createCa('kubernetes-ca'), createCa('kubernetes-ca')])
@@ -13,7 +15,7 @@ const READY = { status: 200, server: 'lockkeeper', issuer: ca, name: '127.0.0.1'
 async function listen (t: Test, { status, server, issuer, name }: typeof READY): Promise<string> {
   const { cert, key } = await issueCertificate(issuer, { ...MEMBER_PROFILE, commonName: 'k0s-api', names: [name] })
   const listener = createServer({ cert, key }, (request, response) => {
-    response.writeHead(request.url === '/readyz' ? status : 200, { server }).end()
+    response.writeHead(request.url === '/readyz' ? status : 200, { server }).end('{"hasData":true}')
   })
   await once(listener.listen(0, '127.0.0.1'), 'listening')
   t.teardown(() => listener.close())
@@ -42,6 +44,12 @@ t.test('a host that has lost its CA verifies with the recorded one', async t => 
   t.ok(await isAnyControllerServing(urls, k0sDir, ca.cert))
   t.notOk(await isAnyControllerServing(urls, k0sDir, otherCa.cert))
   t.notOk(await isAnyControllerServing(urls, k0sDir, undefined))
+})
+
+t.test('a controller behind NAT has data, although its certificate lacks the address that is dialed', async t => {
+  const behindNat = await listen(t, { ...READY, name: '192.0.2.1' })
+  const ofOtherCluster = await listen(t, { ...READY, issuer: otherCa })
+  t.strictSame(await findControllersWithData([behindNat, ofOtherCluster], ca.cert), [behindNat])
 })
 
 t.test('the other hosts in the k0s configuration are asked too', async t => {
