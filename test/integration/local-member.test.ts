@@ -1,3 +1,4 @@
+import assert from 'node:assert'
 import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
@@ -120,7 +121,9 @@ t.test('the copy for a restore has the writes above the commit index', async t =
     return [await readLastRevision(database), ...warnings]
   }
 
-  const survivor = { url: 'https://other:2380', revision, hash: response.kind === 'hash' ? response.hash : undefined }
+  assert(response.kind === 'hash')
+  const compactRevision = String(response.compactRevision)
+  const survivor = { url: 'https://other:2380', revision, compactRevision, hash: response.hash }
   t.strictSame(await copy({ survivors: [survivor] }), [BigInt(revision)], 'like a survivor that has applied them')
   const survivors = [{ ...survivor, hash: '1' }]
   await t.rejects(copy({ survivors }), { code: 'NewerMemberExists' }, 'one with other writes at that revision is newer')

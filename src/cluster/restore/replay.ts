@@ -5,19 +5,20 @@
 import { existsSync } from 'node:fs'
 // eslint-disable-next-line no-restricted-imports -- copies the source, which is deleted before the commit
 import { cp } from 'node:fs/promises'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { SETTINGS_KEY } from '../../admission/state/stored-settings.ts'
 import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import * as durable from '../../lib/durable.ts'
 import { errorMessage, hasErrorCode, RefusedError } from '../../lib/errors.ts'
 import { ok } from '../../lib/etcd.ts'
 import { fetchHash } from '../../member/etcd/hash.ts'
+import type { HashResponse } from '../../member/etcd/hash.ts'
 import { readTrust } from '../../member/state/certificates.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
-import { EtcdDataError, ignoreUnreadableData } from '../../member/storage/data-file.ts'
+import { EtcdDataError, ignoreUnreadableData, listNewestFirst } from '../../member/storage/data-file.ts'
 import { readLastRevision } from '../../member/storage/database.ts'
 import { databasePath } from '../../member/storage/local-member.ts'
-import { commitWholeLog } from '../../member/storage/wal.ts'
+import { commitWholeLog, readLogEnd } from '../../member/storage/wal.ts'
 import { createCa } from '../../pki/certificates.ts'
 import { readPair } from '../../pki/files.ts'
 import { issueCertificates, withStagingEtcd } from '../bootstrap/staging.ts'
@@ -34,15 +35,25 @@ const CALL_OPTIONS = { timeoutMs: 10_000 }
 /** What another survivor has applied. It is passed to the staging process as JSON. */
 interface AppliedData {
   readonly url: string
-  /** In decimal. */
+  /** Both revisions are in decimal. */
   readonly revision: string
+  readonly compactRevision?: string | undefined
   readonly hash: string | undefined
+}
+
+/** Whether the copy has the writes of another survivor. If `incomparable`, it is only known to have as many. */
+type Match = 'same' | 'incomparable' | 'unmatched'
+
+interface Comparison extends AppliedData {
+  readonly match: Match
 }
 
 export interface ReplaySpec {
   readonly memberDir: MemberDir
   /** The data directory of an etcd that is stopped. Defaults to that in `memberDir`. */
   readonly sourceDir?: string | undefined
+  /** Set if that etcd has a --wal-dir. */
+  readonly walDir?: string | undefined
   readonly survivors: readonly AppliedData[]
   /** Only warns if the data lacks the writes of one of them. */
   readonly isForced: boolean
@@ -50,8 +61,10 @@ export interface ReplaySpec {
 
 /** Lists the survivors that have reported a revision. */
 export function listAppliedData (members: readonly RespondingMember[]): AppliedData[] {
-  return members.flatMap(({ url, revision, hash }) =>
-    revision === undefined ? [] : [{ url, revision: String(revision), hash }])
+  return members.flatMap(({ url, revision, compactRevision, hash }) => {
+    if (revision === undefined) return []
+    return { url, revision: String(revision), compactRevision: compactRevision?.toString(), hash }
+  })
 }
 
 /**
@@ -67,12 +80,15 @@ export async function copyLocalData (
   const original = join(spec.sourceDir ?? spec.memberDir.findEtcdDir(), 'member')
   const database = databasePath(etcd.etcdDir)
   // If another etcd had the whole volume, its `member` directory is ours too, and contains the copy.
-  const names = ['snap', 'wal'].filter(name => existsSync(join(original, name)))
+  const snapDir = join(original, 'snap')
+  const walDir = spec.walDir ?? join(original, 'wal')
+  const segments = existsSync(walDir) ? await listNewestFirst(walDir, '.wal') : []
   async function copy (): Promise<void> {
     await durable.removeTree(etcd.etcdDir)
-    for (const name of names) {
-      await cp(join(original, name), join(etcd.etcdDir, 'member', name), { recursive: true, dereference: true })
-    }
+    await durable.mkdir(join(etcd.etcdDir, 'member'), 0o700)
+    const options = { recursive: true, dereference: true }
+    await cp(snapDir, join(etcd.etcdDir, 'member', 'snap'), options)
+    for (const path of segments) await cp(path, join(etcd.etcdDir, 'member', 'wal', basename(path)), options)
   }
   async function recover (error: unknown, consequence: string): Promise<void> {
     if (!(error instanceof EtcdDataError) && !hasErrorCode(error, 'EtcdExited')) throw error
@@ -81,13 +97,15 @@ export async function copyLocalData (
   }
 
   onEvent({ kind: 'progress', message: 'copying the local data' })
-  await requireRoomForCopy(names.map(name => join(original, name)), directory.path)
+  await requireRoomForCopy([snapDir, ...segments], directory.path)
   await copy()
-  if (!names.includes('wal')) return database
+  if (segments.length === 0) return database
   // The copy still lists the old members, and must never pass for one of them.
   await issueCertificates(directory, etcd.identity, { etcdCa: await createCa('lockkeeper-restore') })
   try {
-    if (await commitWholeLog(etcd.etcdDir)) {
+    const hasCommitted = await commitWholeLog(etcd.etcdDir)
+    await warnOfRemoval(etcd.etcdDir, onEvent)
+    if (hasCommitted) {
       await replayAndCompare(spec, etcd, onEvent)
       return database
     }
@@ -102,6 +120,13 @@ export async function copyLocalData (
   return database
 }
 
+/** What is still uncommitted begins with the member's own removal. */
+async function warnOfRemoval (etcdDir: string, onEvent: PlanContext['onEvent']): Promise<void> {
+  if ((await readLogEnd(etcdDir)).uncommitted <= 1n) return
+  const message = 'the WAL has the removal of this member, so the writes after that are missing'
+  onEvent({ kind: 'warning', code: 'WalNotReplayed', message })
+}
+
 /**
  * A leader that was cut off has entries that the others have since replaced. Once those are applied, a revision that is
  * as high as another survivor's does not show that the data has that survivor's writes. Only their hashes do.
@@ -111,7 +136,13 @@ async function replayAndCompare (
 ): Promise<void> {
   const appliedRevision = await readLastRevision(databasePath(etcd.etcdDir)).catch(ignoreUnreadableData) ?? 1n
   const ahead = survivors.filter(({ revision }) => BigInt(revision) > appliedRevision)
-  for (const { url, revision } of await replay(etcd, ahead)) {
+  for (const { url, revision, match } of await replay(etcd, ahead)) {
+    if (match === 'incomparable') {
+      const message = `the data here has reached the revision of the member at ${url}, but their writes cannot be ` +
+        'compared, because only one of them has applied the last compaction'
+      onEvent({ kind: 'warning', code: 'SurvivorNotCompared', message })
+    }
+    if (match !== 'unmatched') continue
     const code = 'NewerMemberExists'
     const message = `the member at ${url} has applied writes up to revision ${revision}, and the data here was not ` +
       'seen to have them all'
@@ -120,25 +151,32 @@ async function replayAndCompare (
   }
 }
 
-/** Has etcd apply the committed entries, and returns the survivors whose data it is not seen to have. */
-async function replay (options: StagingOptions, survivors: readonly AppliedData[]): Promise<AppliedData[]> {
+/** Has etcd apply the committed entries, and compares the result with the survivors' data. */
+async function replay (options: StagingOptions, survivors: readonly AppliedData[]): Promise<Comparison[]> {
   return withStagingEtcd({ ...options, args: [...options.args, ...REPLAY_FLAGS] }, async etcd => {
     // A linearizable read completes only after etcd has applied its whole log. So does a permission check.
     const read = await etcd.store.txn({ compare: [], success: [{ op: 'get', key: SETTINGS_KEY }] }, CALL_OPTIONS)
     if (!read.ok && !['auth', 'corrupt'].includes(read.failure.kind)) return read
-    return ok(await selectUnmatched(survivors, etcd, options.certsFrom))
+    return ok(await compare(survivors, etcd, options.certsFrom))
   })
 }
 
-async function selectUnmatched (
+async function compare (
   survivors: readonly AppliedData[], { peerEndpoint: peerUrl, ids: { clusterId } }: StagingEtcd, certsFrom: MemberDir
-): Promise<AppliedData[]> {
+): Promise<Comparison[]> {
   const { ca } = await readTrust(certsFrom)
   const client = createEtcdHttpClient({ ca: ca?.cert, ...await readPair(certsFrom.leafFiles()) })
-  const unmatched = await Promise.all(survivors.map(async survivor => {
+  return Promise.all(survivors.map(async survivor => {
     const revision = BigInt(survivor.revision)
     const own = await fetchHash(client, { peerUrl, clusterId, revision, timeoutMs: REVISION_TIMEOUT_MS })
-    return own.kind === 'hash' && own.hash === survivor.hash ? [] : [survivor]
+    return { ...survivor, match: matchHashes(own, survivor) }
   })).finally(client.close)
-  return unmatched.flat()
+}
+
+/** Judges the copy's hash at the revision of another survivor. */
+export function matchHashes (own: HashResponse, { hash, compactRevision }: AppliedData): Match {
+  if (own.kind === 'compacted') return 'incomparable'
+  if (own.kind !== 'hash' || hash === undefined) return 'unmatched'
+  if (own.hash === hash) return 'same'
+  return String(own.compactRevision) === compactRevision ? 'unmatched' : 'incomparable'
 }

@@ -70,6 +70,8 @@ export interface RespondingMember {
   readonly revision: bigint | undefined
   /** The hash of its keys at that revision. Only survivors that are compared have one. */
   readonly hash?: string
+  /** The hash covers the history since this revision. */
+  readonly compactRevision?: bigint
   /** True only if it has said that it has no leader. A timeout proves nothing. */
   readonly isLeaderless: boolean
 }

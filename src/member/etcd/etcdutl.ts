@@ -1,4 +1,7 @@
-/** Locates and runs `etcdutl`, which writes restored data so that Lockkeeper need not know etcd's storage format. */
+/**
+ * Locates and runs `etcdutl`, which checks a snapshot and creates a data directory from it. Lockkeeper reads etcd's
+ * files itself in src/member/storage/, and writes to them only there, to commit the log of a copy.
+ */
 import { spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'

@@ -23,6 +23,7 @@ const SNAPSHOT_RECORD = 5n
 const CONF_CHANGE_ENTRY = 1
 /** Adds a voter, or promotes a learner. */
 const ADD_NODE = 0
+const REMOVE_NODE = 1
 const ADD_LEARNER_NODE = 3
 
 /** Both IDs are hexadecimal. */
@@ -136,26 +137,30 @@ interface LogEnd {
 
 /**
  * Reads where a member's log ends.
+ * @param walDir set if etcd has a --wal-dir
  * @throws EtcdDataError
  */
-export async function readLogEnd (etcdDir: string): Promise<LogEnd> {
-  const { last: { term, index }, state: { commit } } = await readWalTail(etcdDir)
+export async function readLogEnd (etcdDir: string, walDir = join(etcdDir, 'member', 'wal')): Promise<LogEnd> {
+  const { last: { term, index }, state: { commit } } = await readWalTail(walDir)
   return { term, index, uncommitted: index > commit ? index - commit : 0n }
 }
 
 /**
  * Marks every entry in the WAL of a stopped etcd as committed. etcd flushes its commit index only with later entries,
  * and `--force-new-cluster` discards the entries above it, although they may have been acknowledged.
+ *
+ * etcd stops when it applies its own removal, so such an entry and those after it stay uncommitted.
  * @param etcdDir a copy of the data. Its member must never rejoin its cluster.
  * @returns false if there was no such entry
  * @throws EtcdDataError
  */
 export async function commitWholeLog (etcdDir: string): Promise<boolean> {
-  const { last, state, path, end, crc } = await readWalTail(etcdDir)
-  if (last.index <= state.commit) return false
+  const { last, state, removalIndex, path, end, crc } = await readWalTail(join(etcdDir, 'member', 'wal'))
+  const commit = removalIndex === undefined ? last.index : removalIndex - 1n
+  if (commit <= state.commit) return false
   // etcd writes the entries of a new term before the state that has that term.
   const term = last.term > state.term ? last.term : state.term
-  const data = encodeMessage('HardState', { term, commit: last.index })
+  const data = encodeMessage('HardState', { term, commit })
   const frame = encodeFrame(encodeMessage('WalRecord', { type: STATE_RECORD, crc: crc32c(data, crc), data }))
   // This drops the preallocated space and any torn write, as etcd's own repair does.
   await truncate(path, end)
@@ -166,37 +171,48 @@ export async function commitWholeLog (etcdDir: string): Promise<boolean> {
 interface WalTail {
   readonly last: Pick<LogEnd, 'term' | 'index'>
   readonly state: { readonly term: bigint, readonly commit: bigint }
+  /** The first entry that removes the member itself, if those segments have one. */
+  readonly removalIndex: bigint | undefined
   /** The newest segment, the offset at which its last intact record ends, and that record's checksum. */
   readonly path: string
   readonly end: number
   readonly crc: number
 }
 
-/** Reads the newest segments. It starts with one, and adds older ones until it has found an entry and a state. */
-async function readWalTail (etcdDir: string, segmentCount = 1): Promise<WalTail> {
-  const walDir = join(etcdDir, 'member', 'wal')
+/** Reads the newest segments. It starts with one, and adds older ones until it has all uncommitted entries. */
+async function readWalTail (walDir: string, segmentCount = 1): Promise<WalTail> {
   const segments = await listNewestFirst(walDir, '.wal')
   const [newest] = segments
   if (newest === undefined) throw new EtcdDataError('DataCorrupt', walDir, 'no WAL segment')
   let last = { term: 0n, index: 0n }
   let state = { term: 0n, commit: 0n }
   let position = { end: 0, crc: 0 }
-  const seenTypes = new Set<bigint>()
+  let memberId: bigint | undefined
+  let firstIndex: bigint | undefined
+  let removalIndex: bigint | undefined
+  function append (data: Buffer): void {
+    const entry = decodeMessage('Entry', data)
+    firstIndex ??= entry.index
+    // An entry replaces all earlier ones from its index on.
+    last = entry
+    if (removalIndex !== undefined && removalIndex >= entry.index) removalIndex = undefined
+    const change = entry.type === CONF_CHANGE_ENTRY ? decodeMessage('ConfChange', entry.data) : undefined
+    if (change?.type === REMOVE_NODE && change.nodeId === memberId) removalIndex ??= entry.index
+  }
   for (const path of segments.slice(0, segmentCount).toReversed()) {
     await parseFile(path, segment => {
       for (const { type, data, end, crc } of decodeRecords(segment, position.crc, { isNewest: path === newest })) {
         position = { end, crc }
-        seenTypes.add(type)
-        // An entry replaces all earlier ones from its index on.
-        if (type === ENTRY_RECORD) last = decodeMessage('Entry', data)
+        if (type === METADATA_RECORD) memberId = decodeMessage('WalMetadata', data).nodeId
+        if (type === ENTRY_RECORD) append(data)
         if (type === STATE_RECORD) state = decodeMessage('HardState', data)
         if (type === SNAPSHOT_RECORD) last = applySnapshot(last, decodeMessage('WalSnapshot', data))
       }
     })
   }
-  const isComplete = seenTypes.has(ENTRY_RECORD) && seenTypes.has(STATE_RECORD)
-  if (!isComplete && segmentCount < segments.length) return readWalTail(etcdDir, segmentCount + 1)
-  return { last, state, path: newest, ...position }
+  const isComplete = firstIndex !== undefined && firstIndex <= state.commit
+  if (!isComplete && segmentCount < segments.length) return readWalTail(walDir, segmentCount + 1)
+  return { last, state, removalIndex, path: newest, ...position }
 }
 
 /** A snapshot from the leader replaces the whole log, including any stale entries beyond it. A local one does not. */
