@@ -55,6 +55,8 @@ export interface Machine
   flush: (...paths: readonly string[]) => Promise<void>
   /** Kills all processes and drops all unflushed writes. Commands fail until the next {@link boot}. */
   cutPower: (options?: PowerCutOptions) => Promise<void>
+  /** Lets systemd shut the machine down. It stays off until the next {@link boot}, even after `reboot`. */
+  shutDown: (verb: 'poweroff' | 'reboot') => Promise<void>
   /** Boots the machine and waits for systemd. Services may still be starting. */
   boot: () => Promise<void>
   /** Cuts the power and boots the machine again. */
@@ -211,6 +213,13 @@ async function bootMachine (
     async reboot (options) {
       await cutPower(options)
       await boot()
+    },
+    async shutDown (verb) {
+      const exited = once(launcher, 'exit')
+      // The shutdown may kill the command.
+      await run(`systemctl ${verb}`)
+      systemdPid = undefined
+      await exited
     },
     async wipe () {
       diskReady = cutPower().then(disks.replace)

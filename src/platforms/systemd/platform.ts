@@ -9,7 +9,7 @@ import type { MemberDir } from '../../member/state/directory.ts'
 import { hasFallenBack } from './fallback.ts'
 import { findMissingService } from './missing-service.ts'
 import { readInstalledPath, readServiceConfig } from './service-config.ts'
-import { hasSystemd, readLastFailure, readServiceState, systemctl } from './systemctl.ts'
+import { hasSystemd, readLastFailure, readServiceState, runJob } from './systemctl.ts'
 import type { ServiceFailure } from './systemctl.ts'
 import { isInstalled, SERVICES } from './units.ts'
 
@@ -86,7 +86,7 @@ async function disableServices (): Promise<string | undefined> {
   try {
     if (!await isInstalled('member')) return undefined
     if (await hasOwnServer()) units.push(`${SERVICES.server.name}.service`)
-    await systemctl('disable', '--now', ...units)
+    await runJob('disable', '--now', ...units)
     return `Stopped and disabled ${units.join(' and ')}. To remove the services, run \`lockkeeper uninstall member\`.`
   } catch (error) {
     return `Cannot stop ${units.join(' and ')}, which will keep restarting: ${errorMessage(error)}. ` +

@@ -78,6 +78,26 @@ export async function systemctl (...args: readonly string[]): Promise<string> {
   return runSystemTool('systemctl', ...args)
 }
 
+/**
+ * Runs a systemctl command that stops or restarts a unit.
+ *
+ * systemd stops a unit only after those that are ordered after it. If this process belongs to one of those, as a
+ * shutdown hook does, it would wait for a job that waits for it. So the job then runs at once, even if already queued.
+ */
+export async function runJob (...args: readonly string[]): Promise<void> {
+  const mode = await isOwnServiceStopping() ? ['--job-mode=ignore-dependencies'] : []
+  await systemctl(...args, ...mode)
+}
+
+async function isOwnServiceStopping (): Promise<boolean> {
+  const cgroups = await readFile('/proc/self/cgroup', 'utf8')
+  // In a container, the path may also name a service of the host. This systemd reports that as inactive.
+  const services = cgroups.split(/[/\n]/).filter(name => name.endsWith('.service'))
+  if (services.length === 0) return false
+  const units = await readUnits(services, 'ActiveState')
+  return units.some(unit => unit.ActiveState === 'deactivating')
+}
+
 /** Returns properties of a unit as systemd has loaded it. Multiple values are separated by newlines. */
 export async function readProperties<Key extends string> (name: string, ...keys: Key[]): Promise<Record<Key, string>> {
   return parseProperties(await systemctl('show', `--property=${keys.join(',')}`, name), keys)

@@ -7,7 +7,7 @@ import { waitUntil } from '../../../cluster/plan/wait.ts'
 import { errorMessage } from '../../../lib/errors.ts'
 import { formatConfig, mergeConfig } from '../service-config.ts'
 import type { ServiceConfig } from '../service-config.ts'
-import { enablementLinkPath, readProcessInfo, readServiceState, systemctl, unitFilePath } from '../systemctl.ts'
+import { enablementLinkPath, readProcessInfo, readServiceState, runJob, systemctl, unitFilePath } from '../systemctl.ts'
 import type { ServiceState } from '../systemctl.ts'
 import type { DropInSpec } from '../units.ts'
 import { checksumPath, configPath, dropInPath, formatDropIn, SERVICES, UNIT_TEXTS } from '../units.ts'
@@ -120,7 +120,7 @@ export function ensureStopped (name: string, state: ServiceState, { awaitsRecove
   return [applyStep(`stop ${name}.service`, async transaction => {
     if (awaitsRecovery) restartAfterRollback(name, state, transaction)
     else transaction.afterRollback(`start ${name}.service`, async context => restartService(name, context))
-    await systemctl('stop', name)
+    await runJob('stop', name)
   })]
 }
 
@@ -130,7 +130,7 @@ export async function restartService (name: string, context: PlanContext): Promi
   // An operator's failed attempts count toward systemd's start limit. This fails for a unit that is not loaded.
   await systemctl('reset-failed', name).catch(() => undefined)
   // A single job, unlike a stop followed by a start, completes even if this process is killed.
-  await systemctl('restart', '--no-block', name)
+  await runJob('restart', '--no-block', name)
   await waitUntil(async () => {
     const { status, invocationId } = await readServiceState(name)
     if (invocationId !== previous.invocationId || status === 'stopped') return { ok: true }
@@ -150,7 +150,7 @@ export function restartAfterRollback (
 }
 
 async function stopForRollback (name: string): Promise<void> {
-  await systemctl('stop', name).catch((cause: unknown) => {
+  await runJob('stop', name).catch((cause: unknown) => {
     throw new RollbackHaltedError(`${errorMessage(cause)}. The service may still be running, so its files were kept`, {
       cause
     })

@@ -23,7 +23,8 @@ t.test('stopping the old member on systemd', async t => {
       'platforms/systemd/systemctl.ts': {
         ...systemd,
         readServiceState: async () => ({ status: 'running' }),
-        systemctl: async (...args: string[]) => calls.push(args.join(' '))
+        systemctl: async (...args: string[]) => calls.push(args.join(' ')),
+        runJob: async (...args: string[]) => calls.push(args.join(' '))
       }
     })
   const steps = await (await openSystemdHost({})).planStop()
