@@ -1,5 +1,6 @@
 /** /v1beta1/etcd/members: lists, inspects and removes members. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
+import { displayName } from '../src/admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../src/admission/rules/types.ts'
 import { requireToken } from '../src/api/plugins/auth.ts'
 import { Problem, requireMember, requireView, throwIfBlocked } from '../src/api/plugins/problems.ts'
@@ -64,8 +65,9 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     if (token.role !== 'admin' && !ownsMember(token, view, member)) {
       throw new Problem('WrongRole', `token ${token.id} can remove only its own member. Use an admin token`)
     }
-    const message = `requested with token ${token.id}`
-    const requester = { user: `token ${token.id}`, tokenId: token.id }
+    const isSelf = token.role === 'member'
+    const message = isSelf ? 'requested by the member itself' : `requested with token ${token.id}`
+    const requester = { user: isSelf ? `member ${displayName(view, member)}` : `token ${token.id}`, tokenId: token.id }
     throwIfBlocked(await removeMember(member.id, message, reply.negotiateHoldMs(), requester))
     return reply.status(204).send()
   })

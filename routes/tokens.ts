@@ -35,7 +35,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
         'Use a token created with `lockkeeper token create --role admin --with-ca-keys`')
     }
     if (caKeys) await recordKeyDelivery(request)
-    const created = await tokens.create(caKeys ? { ...spec, caKeys } : spec)
+    const created = await tokens.create(caKeys ? { ...spec, caKeys } : spec, `token ${id}`)
     if (!created.ok && created.isUnsupported === true) throw new Problem('BadRequest', created.message)
     if (!created.ok) throw storeUnavailable(created.message)
     return reply.status(201).send({
@@ -68,8 +68,9 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       params: TokenParams,
       response: { 204: NoContent }
     }
-  }, async ({ params: { id } }, reply) => {
-    const revoked = await tokens.revoke(id)
+  }, async (request, reply) => {
+    const { id } = request.params
+    const revoked = await tokens.revoke(id, `token ${requireToken(request).id}`)
     if (!revoked.ok) throw storeUnavailable(revoked.message)
     // Do not echo the ID: the caller may have sent a full token, including the secret.
     if (!revoked.existed) throw new Problem('NotFound', 'token not found')

@@ -5,6 +5,8 @@ import { LONG_TIMEOUT_FACTOR, readConfirmedView } from '../admission/confirm.ts'
 import { describeOutage } from '../admission/responses.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
+import { recordEvent } from '../admission/state/history.ts'
+import type { NewEvent } from '../admission/state/history.ts'
 import { startViewCache } from '../admission/view.ts'
 import { ballotPath } from '../cluster/bootstrap/election/ballot-file.ts'
 import { resolveSettings, toPolicy } from '../config/settings.ts'
@@ -136,6 +138,14 @@ export async function withCluster<T> (
       await views.close()
     }
   })
+}
+
+/** Adds to the history, for a command that has made its change without etcd. Ignores every failure. */
+export async function recordEvents (target: Target, events: readonly NewEvent[]): Promise<void> {
+  if (events.length === 0) return
+  const record = async ({ deps }: ClusterAccess): Promise<unknown> =>
+    Promise.all(events.map(async event => recordEvent(deps.store, event)))
+  await withClusterAccess(target, record).catch(() => undefined)
 }
 
 /** Returns a store that reports no changes, so that no cache on top of it opens a watch. */

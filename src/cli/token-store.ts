@@ -1,3 +1,4 @@
+import type { NewEvent } from '../admission/state/history.ts'
 import { readClusterConfig } from '../admission/state/stored-settings.ts'
 import { createEtcdTokenStore } from '../api/tokens/etcd-store.ts'
 import { createSecretsClient } from '../api/tokens/kubernetes-api.ts'
@@ -10,7 +11,7 @@ import { hasErrorCode, LockkeeperError } from '../lib/errors.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { PkiError } from '../pki/files.ts'
 import { readCaKey } from '../pki/trust/server-pki.ts'
-import { withClusterAccess, withLongTimeouts, withoutWatch } from './cluster.ts'
+import { recordEvents, withClusterAccess, withLongTimeouts, withoutWatch } from './cluster.ts'
 import type { ClusterAccess } from './cluster.ts'
 import type { LocalNode } from './node.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
@@ -55,7 +56,9 @@ export async function withTokens (
   const kubeconfig = flags.kubeconfig ?? (flags.etcdEndpoints === undefined ? node?.server?.kubeconfig : undefined)
   if (kubeconfig !== undefined) {
     const secrets = createSecretsClient(kubeconfig, KUBERNETES_TIMEOUT_MS)
-    return runWithStore(createKubernetesTokenStore(secrets, systemClock, WARNINGS_ONLY))
+    const events: NewEvent[] = []
+    const tokens = createKubernetesTokenStore(secrets, systemClock, WARNINGS_ONLY, event => events.push(event))
+    return runWithStore(tokens).finally(async () => recordEvents(flags.target, events))
   }
   // Only tokens that grant the CA key depend on it.
   const caKey = await readCaKey(node?.caKeyFile).catch(ignoreUnreadableKey)

@@ -5,6 +5,8 @@ import type { AdmissionDeps } from '../admission/ports.ts'
 import type { ReplicaInfo } from '../admission/rules/types.ts'
 import { startAdmission } from '../admission/start.ts'
 import type { AdmissionService, StartOptions } from '../admission/start.ts'
+import { recordEvent } from '../admission/state/history.ts'
+import type { NewEvent } from '../admission/state/history.ts'
 import type { Services } from '../api/plugins/services.ts'
 import { createEtcdTokenStore } from '../api/tokens/etcd-store.ts'
 import type { TokenStore } from '../api/tokens/store.ts'
@@ -23,6 +25,7 @@ import { openEtcd } from './etcd.ts'
 import type { EtcdSource, ServerEtcd } from './etcd.ts'
 import { watchExternalMembers } from './external-members.ts'
 import { recordLocalFlags } from './flag-recorder.ts'
+import { pruneHistory } from './history-pruner.ts'
 import { repairLostRecords } from './record-repair.ts'
 import { trackRoster } from './roster.ts'
 import { trackSettings } from './settings-file.ts'
@@ -36,7 +39,7 @@ interface ServiceOptions
   extends EtcdSource, Pick<Backend, 'settings' | 'savedSettings'>, Pick<StartOptions, 'startupWaitMs'> {
   readonly onMembershipChange?: AdmissionDeps['onMembershipChange']
   /** Set if tokens are not stored in etcd. */
-  readonly openTokenStore?: (() => TokenStore) | undefined
+  readonly openTokenStore?: ((onEvent: (event: NewEvent) => void) => TokenStore) | undefined
   /** How the other servers and `lockkeeper status` see this one. */
   readonly replica: Pick<ReplicaInfo, 'address' | 'caFingerprint'>
 }
@@ -59,6 +62,7 @@ export async function startServices (context: ServiceContext, options: ServiceOp
   const admission = await openAdmission(context, options, etcd)
   const { views } = admission
   trackTokenUses(views, tokens)
+  pruneHistory(connection.store, views)
   // Lockkeeper's members report their own flags, and those of k0s are all on the command line.
   if (member === undefined && k0s === undefined) recordLocalFlags(context, views, etcd)
   const readRoster = await trackRoster(dataDir, views, logger, member?.rotationId ?? pki.etcdCa?.cert)
@@ -80,7 +84,8 @@ async function openTokens (
   { logger, onClose }: ServiceContext, { openTokenStore, pki: { caKeyFile } }: ServiceOptions, store: Store
 ): Promise<TokenStore> {
   const caKey = await readCaKey(caKeyFile)
-  const tokens = openTokenStore?.() ?? createEtcdTokenStore(store, systemClock, logger, caKey)
+  const tokens = openTokenStore?.(event => { void recordEvent(store, event) }) ??
+    createEtcdTokenStore(store, systemClock, logger, caKey)
   onClose(tokens.close)
   return tokens
 }

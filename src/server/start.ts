@@ -100,7 +100,7 @@ async function startComponents (
     loadCredentials: async () => readCredentials(access, peer),
     openTokenStore: kubeconfig === undefined
       ? undefined
-      : () => createKubernetesTokenStore(createSecretsClient(kubeconfig), systemClock, logger),
+      : onEvent => createKubernetesTokenStore(createSecretsClient(kubeconfig), systemClock, logger, onEvent),
     replica
   })
   const { admission, tokens } = services

@@ -4,19 +4,20 @@
  */
 import { createHash } from 'node:crypto'
 import { ok } from '../../lib/etcd.ts'
-import type { CallOptions, EtcdResult, KeyValue, Op, Store, Txn, TxnReply } from '../../lib/etcd.ts'
+import type { CallOptions, EtcdResult, KeyValue, Op, Store, Txn, TxnReply, WatchEvent } from '../../lib/etcd.ts'
 import { jsonParser } from '../../lib/json.ts'
 import { redact, shorten } from '../../lib/redact.ts'
 import { COMMAND_TIMEOUT_MS, WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { parseTimestamp } from '../../lib/timestamp.ts'
+import { MAX_DELETES_PER_TXN } from './records.ts'
 
 export const HISTORY_PREFIX = 'history/'
 /** Each action has its own limit, so that tokens or reboots cannot push out a restore. */
 export const MAX_EVENTS_PER_ACTION = 100
 
-/** These names are stored. The first four are read from the join records, and stored only by a restore. */
+/** These names are stored. The first three are read from the join records, and stored only by a restore. */
 export const ACTIONS = [
-  'join', 'evict', 'remove', 'leave', 'maintenance-begin', 'maintenance-end', 'restart', 'pause', 'resume', 'settings',
+  'join', 'evict', 'remove', 'maintenance-begin', 'maintenance-end', 'restart', 'pause', 'resume', 'settings',
   'token-create', 'token-revoke', 'cert-issue', 'cert-forget', 'backup', 'defrag', 'ca-renew', 'rotation-start',
   'rotation-finish', 'rotation-abandon', 'restore', 'fence', 'unfence'
 ] as const
@@ -36,6 +37,8 @@ export interface HistoryEvent {
 /** An event that happens now, unless it has a time. */
 export type NewEvent = Omit<HistoryEvent, 'at'> & { readonly at?: string | undefined }
 
+type EventTexts = Pick<HistoryEvent, 'actor' | 'subject' | 'reason'>
+
 const MAX_TEXT_LENGTH = 500
 /** Allows for the ellipsis of a shortened text. */
 const EVENT_TEXT = { type: 'string', maxLength: MAX_TEXT_LENGTH + 1 } as const
@@ -47,9 +50,8 @@ const parseEvent = jsonParser({
 })
 
 /** Returns the operation that records an event. Put it last in a transaction for {@link commitWithEvent}. */
-export function putEvent ({ at = new Date().toISOString(), actor, action, subject, reason }: NewEvent): Op {
-  const clean = (text: string): string => shorten(redact(text), MAX_TEXT_LENGTH)
-  const value = JSON.stringify({ at, actor: clean(actor), subject: clean(subject), reason: reason && clean(reason) })
+export function putEvent ({ at = new Date().toISOString(), action, ...texts }: NewEvent): Op {
+  const value = JSON.stringify({ at, ...cleanTexts(texts) })
   // The key depends only on the event, so a write that is repeated after a lost response records it once.
   const digest = createHash('sha256').update(value).digest('hex').slice(0, 8)
   return { op: 'put', key: `${HISTORY_PREFIX}${action}/${at}-${digest}`, value }
@@ -76,34 +78,50 @@ export function isHistoryKey (key: string): boolean {
   return key.startsWith(HISTORY_PREFIX)
 }
 
+/** Reports whether the history may have changed, given an event of the watch. */
+export function mayChangeHistory (change: WatchEvent): boolean {
+  return change.kind !== 'keys' || change.keys.some(isHistoryKey)
+}
+
 /** Reads the stored events from one member's own data, which needs no quorum. Skips malformed ones. */
 export async function readEvents (store: Store): Promise<EtcdResult<HistoryEvent[]>> {
-  const read = await readNewest(store, ACTIONS, MAX_EVENTS_PER_ACTION)
+  const read = await readNewest(store, MAX_EVENTS_PER_ACTION)
   if (!read.ok) return read
   const { reads } = read.value
   return ok(ACTIONS.flatMap((action, index) => reads[index]?.flatMap(pair => decodeEvent(action, pair) ?? []) ?? []))
 }
 
 /**
- * Deletes up to 100 of an action's events beyond the limit, which is as many as fit into a transaction by default.
+ * Deletes events beyond the limit, as many as fit into one transaction.
  * @returns false if etcd failed
  */
-export async function pruneEvents (store: Store, action: Action): Promise<boolean> {
-  const read = await readNewest(store, [action], 2 * MAX_EVENTS_PER_ACTION)
+export async function pruneEvents (store: Store): Promise<boolean> {
+  const read = await readNewest(store, MAX_EVENTS_PER_ACTION + MAX_DELETES_PER_TXN)
   if (!read.ok) return false
-  const success = read.value.reads.flat().slice(MAX_EVENTS_PER_ACTION).map(({ key }): Op => ({ op: 'delete', key }))
+  const excess = read.value.reads.flatMap(pairs => pairs.slice(MAX_EVENTS_PER_ACTION))
+  const success = excess.slice(0, MAX_DELETES_PER_TXN).map(({ key }): Op => ({ op: 'delete', key }))
   return success.length === 0 || (await store.txn({ compare: [], success }, { timeoutMs: WRITE_TIMEOUT_MS })).ok
 }
 
-/** Selects by revision, so that a host whose clock is ahead cannot push out later events. */
-async function readNewest (store: Store, actions: readonly Action[], newest: number): Promise<EtcdResult<TxnReply>> {
-  const reads = actions.map(action => ({ op: 'range', prefix: `${HISTORY_PREFIX}${action}/`, newest }) as const)
+/** Reads each action's keys. It selects by revision, so a host whose clock is ahead cannot push out later events. */
+async function readNewest (store: Store, newest: number): Promise<EtcdResult<TxnReply>> {
+  const reads = ACTIONS.map(action => ({ op: 'range', prefix: `${HISTORY_PREFIX}${action}/`, newest }) as const)
   return store.readLocal(reads, { timeoutMs: COMMAND_TIMEOUT_MS })
 }
 
 function decodeEvent (action: Action, { value }: KeyValue): HistoryEvent | undefined {
   const event = parseEvent(value)
-  const atMs = parseTimestamp(event?.at)
-  if (event === undefined || atMs === undefined) return undefined
-  return { at: new Date(atMs).toISOString(), actor: event.actor, action, subject: event.subject, reason: event.reason }
+  return event && toEvent({ ...event, action })
+}
+
+/** Normalizes an event that comes from etcd. Returns undefined if its time is missing or malformed. */
+export function toEvent ({ at, action, ...texts }: NewEvent): HistoryEvent | undefined {
+  const atMs = parseTimestamp(at)
+  return atMs === undefined ? undefined : { at: new Date(atMs).toISOString(), action, ...cleanTexts(texts) }
+}
+
+/** Removes tokens, and bounds the lengths. */
+function cleanTexts ({ actor, subject, reason }: EventTexts): EventTexts {
+  const clean = (text: string): string => shorten(redact(text), MAX_TEXT_LENGTH)
+  return { actor: clean(actor), subject: clean(subject), reason: reason && clean(reason) }
 }

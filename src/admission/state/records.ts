@@ -12,7 +12,7 @@ const MAX_FORMER_MEMBER_RECORDS = 200
 /** Prevents the holder of one token from flushing the history with failed joins. */
 const MAX_FAILED_RECORDS_PER_TOKEN = 10
 /** By default, etcd allows 128 operations per transaction (--max-txn-ops). */
-const MAX_DELETES_PER_TXN = 100
+export const MAX_DELETES_PER_TXN = 100
 const MAX_UPDATE_ATTEMPTS = 5
 
 export type RemovalCause = Pick<JoinRecord, 'message' | 'removedBy'>

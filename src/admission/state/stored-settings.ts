@@ -7,6 +7,7 @@ import { decideSettings } from '../rules/settings.ts'
 import type { SettingsRecord } from '../rules/settings.ts'
 import type { ClusterView, SettingsVersion, StoredSettings } from '../rules/types.ts'
 import { parseReplica, parseStoredSettings } from './codec.ts'
+import { putEvent } from './history.ts'
 import { REPLICAS_PREFIX } from './replicas.ts'
 
 export const SETTINGS_KEY = 'settings'
@@ -67,10 +68,11 @@ export async function readClusterConfig (
  * Updates the settings with compare-and-swap. Retries after a conflict or a lost response.
  * @param update must be idempotent, because it may be applied to its own result
  * @param copy this node's copy of the settings, to which the update applies if etcd has lost them
+ * @param actor who changes them, for the history. Absent for the first settings of a new or restored cluster.
  * @returns the settings before and after the update
  */
 export async function updateSettings (
-  store: Store, update: (current: StoredSettings) => StoredSettings, copy?: SettingsVersion
+  store: Store, update: (current: StoredSettings) => StoredSettings, copy?: SettingsVersion, actor?: string
 ): Promise<EtcdResult<{ readonly before: StoredSettings, readonly after: StoredSettings }>> {
   const key = SETTINGS_KEY
   let before: StoredSettings | undefined
@@ -85,15 +87,22 @@ export async function updateSettings (
     before ??= current
     // Empty settings are stored too, so that their loss can be detected.
     if (settingsSource.kind !== 'unset' && isDeepStrictEqual(after, current)) return ok({ before, after })
+    const subject = describeChanges(current, after)
+    const events = actor === undefined || subject === '' ? [] : [putEvent({ actor, action: 'settings', subject })]
     const written = await store.txn({
       compare: [{ key, modRevision: pair?.modRevision ?? 0n }],
-      success: [{ op: 'put', key, value: JSON.stringify(after) }]
+      success: [{ op: 'put', key, value: JSON.stringify(after) }, ...events]
     }, CALL_OPTIONS)
     if (written.ok && written.value.succeeded) return ok({ before, after })
     if (!written.ok && !isOutcomeUnknown(written.failure)) return written
     if (!written.ok) result = written
   }
   return result
+}
+
+function describeChanges (before: StoredSettings, after: StoredSettings): string {
+  const changed = Object.keys({ ...before, ...after }).filter(name => before[name] !== after[name])
+  return changed.map(name => `${name}=${after[name] ?? 'default'} (was ${before[name] ?? 'default'})`).join(', ')
 }
 
 /**

@@ -4,11 +4,13 @@
  */
 import { createDecoder } from '../../admission/state/codec.ts'
 import type { Decoder } from '../../admission/state/codec.ts'
+import { commitWithEvent, putEvent } from '../../admission/state/history.ts'
 import { isUnleased } from '../../admission/state/lease.ts'
 import type { Clock } from '../../lib/clock.ts'
 import { fail, isOutcomeUnknown, ok } from '../../lib/etcd.ts'
 import type { Compare, EtcdFailure, EtcdResult, KeyValue, Op, Store, TxnReply } from '../../lib/etcd.ts'
 import type { Logger } from '../../lib/logger.ts'
+import { describeInvoker } from '../../lib/privileges.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { TokenCache } from './cache.ts'
 import { decodeDeliveries, DELIVERIES_PREFIX } from './deliveries.ts'
@@ -20,6 +22,7 @@ import type {
   Authentication, Confirmation, CreateTokenResult, KeyRecipient, ListTokensResult, RevokeTokenResult, TokenSpec,
   TokenStore
 } from './store.ts'
+import { toCreationEvent } from './store.ts'
 import { formatToken, generateToken, isTokenId, parseToken, secretMatches } from './token.ts'
 
 /** Limits retries after token ID collisions. */
@@ -36,10 +39,10 @@ export function createEtcdTokenStore (store: Store, clock: Clock, logger: Logger
   return {
     authenticate: async bearer => authenticate(cache, bearer, clock, sealKey),
     confirm: async id => confirm(store, id, clock),
-    create: async spec => create(store, spec, clock, sealKey),
+    create: async (spec, actor = describeInvoker()) => create(store, { ...spec, actor }, clock, sealKey),
     list: async () => list(store, decode, sealKey),
     recordDelivery: async (id, recipient) => recordDelivery(store, id, recipient, clock),
-    revoke: async id => revoke(store, id),
+    revoke: async (id, actor = describeInvoker()) => revoke(store, id, actor),
     async recordUses (ids, listUses) {
       for (const id of ids) {
         const token = cache.peek(id)
@@ -100,7 +103,7 @@ async function recordUses (store: Store, token: StoredToken, memberIds: readonly
 }
 
 async function create (
-  store: Store, spec: TokenSpec, clock: Clock, sealKey: SealKey | undefined
+  store: Store, { actor, ...spec }: TokenSpec & { readonly actor: string }, clock: Clock, sealKey: SealKey | undefined
 ): Promise<CreateTokenResult> {
   if (spec.caKeys === true && sealKey === undefined) {
     return { ok: false, message: 'cannot create a token that grants the CA keys: use a host that has the CA keys' }
@@ -115,7 +118,8 @@ async function create (
   for (let attempt = 0; attempt < MAX_ATTEMPTS && written.ok; attempt++) {
     const parts = generateToken()
     const record = createTokenRecord(parts, spec, clock)
-    written = await putNew(store, record, leaseId, spec.caKeys === true ? sealKey : undefined)
+    const event = putEvent(toCreationEvent(record.id, spec, actor))
+    written = await putNew(store, record, leaseId, spec.caKeys === true ? sealKey : undefined, [event])
     if (written.ok && written.value !== undefined) {
       return { ok: true, token: formatToken(parts), info: toTokenInfo(written.value, sealKey) }
     }
@@ -156,10 +160,14 @@ async function list (store: Store, decode: Decoder, sealKey: SealKey | undefined
   return { ok: true, tokens }
 }
 
-async function revoke (store: Store, id: string): Promise<RevokeTokenResult> {
+async function revoke (store: Store, id: string, actor: string): Promise<RevokeTokenResult> {
   if (!isTokenId(id)) return { ok: true, existed: false }
   const keys = [TOKENS_PREFIX + id, DELIVERIES_PREFIX + id]
-  const deleted = await runTxn(store, (['get', 'delete'] as const).flatMap(op => keys.map(key => ({ op, key }))))
+  const ops = (['get', 'delete'] as const).flatMap(op => keys.map(key => ({ op, key })))
+  const isAbsent = { key: TOKENS_PREFIX + id, createRevision: 0n }
+  const event = putEvent({ actor, action: 'token-revoke', subject: id })
+  const txn = { compare: [isAbsent], success: ops, failure: [...ops, event] }
+  const deleted = await commitWithEvent(store, txn, { timeoutMs: WRITE_TIMEOUT_MS })
   if (!deleted.ok) return { ok: false, message: formatFailure(deleted.failure) }
   const [found, deliveries] = deleted.value.reads.map(([pair]) => pair)
   // Revoke the lease too, because it may not expire for a long time.
@@ -184,11 +192,12 @@ async function get (store: Store, id: string): Promise<EtcdResult<KeyValue | und
  * @returns the stored token, or undefined if the comparison failed
  */
 async function compareAndPut (
-  store: Store, record: TokenRecord, leaseId: string | undefined, modRevision: bigint
+  store: Store, record: TokenRecord, leaseId: string | undefined, modRevision: bigint, extraOps: readonly Op[] = []
 ): Promise<EtcdResult<StoredToken | undefined>> {
   const key = TOKENS_PREFIX + record.id
   const value = JSON.stringify(record)
-  const written = await runTxn(store, [{ op: 'put', key, value, leaseId }, { op: 'get', key }], { key, modRevision })
+  const ops: Op[] = [{ op: 'put', key, value, leaseId }, { op: 'get', key }, ...extraOps]
+  const written = await runTxn(store, ops, { key, modRevision })
   if (written.ok) {
     const pair = written.value.reads[1]?.[0]
     return ok(pair && { ...pair, record })
@@ -200,15 +209,15 @@ async function compareAndPut (
 
 /** Writes a new token. To seal it, first reserves the key to learn its create revision. */
 async function putNew (
-  store: Store, record: TokenRecord, leaseId: string | undefined, sealKey: SealKey | undefined
+  store: Store, record: TokenRecord, leaseId: string | undefined, sealKey: SealKey | undefined, extraOps?: readonly Op[]
 ): Promise<EtcdResult<StoredToken | undefined>> {
-  if (sealKey === undefined) return compareAndPut(store, record, leaseId, 0n)
+  if (sealKey === undefined) return compareAndPut(store, record, leaseId, 0n, extraOps)
   // No secret matches an empty hash, so a server that has cached the reservation cannot mistake it for the token.
   const reserved = await compareAndPut(store, { ...record, hash: '' }, leaseId, 0n)
   if (!reserved.ok || reserved.value === undefined) return reserved
   const { key, createRevision } = reserved.value
   const caKeySeal = computeSeal(record, createRevision, sealKey)
-  const sealed = await compareAndPut(store, { ...record, caKeySeal }, leaseId, createRevision)
+  const sealed = await compareAndPut(store, { ...record, caKeySeal }, leaseId, createRevision, extraOps)
   if (!sealed.ok) await runTxn(store, [{ op: 'delete', key }], { key, createRevision })
   return sealed
 }

@@ -1,16 +1,18 @@
 /** Stores tokens as Kubernetes bootstrap token Secrets, which are shared with `k0s token create`. */
+import type { NewEvent } from '../../admission/state/history.ts'
 import type { Clock } from '../../lib/clock.ts'
 import { coalesceReads } from '../../lib/coalesce.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import type { Logger } from '../../lib/logger.ts'
 import { repeatEvery } from '../../lib/poll.ts'
+import { describeInvoker } from '../../lib/privileges.ts'
 import type { Result } from '../../lib/result.ts'
 import { CACHE_TRUST_MS } from '../../lib/timeouts.ts'
 import { decodeSecret, encodeSecret, secretName } from './bootstrap-secret.ts'
 import type { HashedToken } from './bootstrap-secret.ts'
 import type { SecretsClient } from './kubernetes-api.ts'
 import { isExpired } from './record.ts'
-import { MAX_STALENESS_MS } from './store.ts'
+import { MAX_STALENESS_MS, toCreationEvent } from './store.ts'
 import type { CreateTokenResult, TokenSpec, TokenStore } from './store.ts'
 import { formatToken, generateToken, isTokenId, parseToken, secretMatches } from './token.ts'
 import type { TokenParts } from './token.ts'
@@ -24,8 +26,13 @@ const MAX_ATTEMPTS = 5
 
 type TokensById = ReadonlyMap<string, HashedToken>
 
-/** Creates a token store backed by Kubernetes. It polls the Secrets until it is closed. */
-export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock, logger: Logger): TokenStore {
+/**
+ * Creates a token store backed by Kubernetes. It polls the Secrets until it is closed.
+ * @param onEvent receives the events for the history, which is in etcd
+ */
+export function createKubernetesTokenStore (
+  secrets: SecretsClient, clock: Clock, logger: Logger, onEvent?: (event: NewEvent) => void
+): TokenStore {
   const closed = new AbortController()
   const read = createReader(secrets, logger)
   let cache: TokensById = new Map()
@@ -76,19 +83,33 @@ export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock
       const token = cache.get(id)
       return { kind: token === undefined || isExpired(token.info, Date.parse(clock.date())) ? 'invalid' : 'valid' }
     },
-    create: async spec => catchAsResult(async () => create(secrets, spec, clock)),
     list: async () => catchAsResult(async () => {
       const tokens = await read()
       return { ok: true, tokens: [...tokens.values()].map(({ info }) => info) }
     }),
-    revoke: async id => catchAsResult(async () => {
-      return { ok: true, existed: isTokenId(id) && await secrets.remove(secretName(id)) }
-    }),
+    ...createChanges(secrets, clock, onEvent),
     // k0s's own join API accepts these tokens too, so a record would be incomplete.
     recordDelivery: async () => ({ kind: 'valid' }),
     // Kubernetes tokens have no use limit.
     recordUses: async () => undefined,
     close: () => { closed.abort() }
+  }
+}
+
+function createChanges (
+  secrets: SecretsClient, clock: Clock, onEvent?: (event: NewEvent) => void
+): Pick<TokenStore, 'create' | 'revoke'> {
+  return {
+    create: async (spec, actor = describeInvoker()) => catchAsResult(async () => {
+      const created = await create(secrets, spec, clock)
+      if (created.ok) onEvent?.(toCreationEvent(created.info.id, spec, actor))
+      return created
+    }),
+    revoke: async (id, actor = describeInvoker()) => catchAsResult(async () => {
+      const existed = isTokenId(id) && await secrets.remove(secretName(id))
+      if (existed) onEvent?.({ actor, action: 'token-revoke', subject: id })
+      return { ok: true, existed }
+    })
   }
 }
 

@@ -1,5 +1,6 @@
 /** The token store interface, implemented for etcd and Kubernetes. */
 import type { TokenScope } from '../../admission/rules/types.ts'
+import type { NewEvent } from '../../admission/state/history.ts'
 import type { Result } from '../../lib/result.ts'
 
 /**
@@ -76,7 +77,8 @@ export interface TokenStore {
   authenticate: (bearer: string) => Promise<Authentication>
   /** Checks that a token is still valid. A request may have been held since its authentication. */
   confirm: (id: string) => Promise<Confirmation>
-  create: (spec: TokenSpec) => Promise<CreateTokenResult>
+  /** @param actor for the history. Defaults to the user of this process. */
+  create: (spec: TokenSpec, actor?: string) => Promise<CreateTokenResult>
   list: () => Promise<ListTokensResult>
   /**
    * Records that a token is about to give out the CA keys. They may be sent only if the result is `valid`. After a lost
@@ -84,7 +86,7 @@ export interface TokenStore {
    */
   recordDelivery: (id: string, recipient: KeyRecipient) => Promise<Confirmation>
   /** Deletes a token, and returns any deliveries. Succeeds even if the token does not exist, or `id` is malformed. */
-  revoke: (id: string) => Promise<RevokeTokenResult>
+  revoke: (id: string, actor?: string) => Promise<RevokeTokenResult>
   /**
    * Adds members to the `usedBy` of the tokens that have a use limit. Idempotent; the next call retries a failed write.
    * @param ids the tokens that may have been used
@@ -92,6 +94,12 @@ export interface TokenStore {
    */
   recordUses: (ids: ReadonlySet<string>, listUses: (token: TokenScope) => readonly string[]) => Promise<void>
   close: () => void
+}
+
+/** Returns the event for a new token. */
+export function toCreationEvent (id: string, { role, node, description }: TokenSpec, actor: string): NewEvent {
+  const subject = `${role} token ${id}${node === undefined ? '' : ` for ${node}`}`
+  return { actor, action: 'token-create', subject, reason: description }
 }
 
 /** Reports whether a caller has a token that some route accepts. A worker's is valid only for Kubernetes. */

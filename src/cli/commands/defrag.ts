@@ -1,11 +1,14 @@
 import { hostname } from 'node:os'
 import type { Command } from 'commander'
+import { recordEvent } from '../../admission/state/history.ts'
 import { createDefragmenter } from '../../cluster/defrag/defragmenter.ts'
 import { defragmentCluster } from '../../cluster/defrag/run.ts'
 import type { DefragReport } from '../../cluster/defrag/run.ts'
 import { clusterOptions, defragTimeoutOption } from '../../config/options.ts'
 import { formatDuration } from '../../lib/duration.ts'
 import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
+import type { Store } from '../../lib/etcd.ts'
+import { describeInvoker } from '../../lib/privileges.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { formatSize } from '../../lib/size.ts'
@@ -58,7 +61,7 @@ async function defrag (flags: DefragFlags): Promise<void> {
       onProgress('stopping after the current step. Interrupt again to exit now and leave the join lock to expire')
       interrupt.abort()
     }, { once: true })
-    return defragmentCluster({ ...cluster, defragmenter: createDefragmenter(cluster.connection) }, {
+    const result = await defragmentCluster({ ...cluster, defragmenter: createDefragmenter(cluster.connection) }, {
       host: hostname(),
       compact: flags.compact === true,
       dryRun: flags.dryRun === true,
@@ -67,6 +70,8 @@ async function defrag (flags: DefragFlags): Promise<void> {
       onProgress,
       deleteLocalCopy: memberDir && (async copy => deleteDefragCopy(memberDir.findEtcdDir(), copy))
     })
+    await recordRun(cluster.deps.store, result)
+    return result
   })
   printResult(report, flags, sanitized => formatDefragReport(sanitized, flags))
   if (report.error === undefined) return
@@ -76,6 +81,15 @@ async function defrag (flags: DefragFlags): Promise<void> {
   const text = `defragmentation ${outcome}: ${message}. ${suggestFix(report, flags)}`
   if (hasStarted || code === 'Interrupted') throw new LockkeeperError(text, { code })
   throw new RefusedError(text, { code })
+}
+
+/** Records a run that has changed something, even if it then stopped. */
+async function recordRun (store: Store, { members, compactedRevision }: DefragReport): Promise<void> {
+  const names = members.filter(({ outcome }) => outcome === 'defragmented').map(({ name }) => name)
+  const reason = compactedRevision && `compacted up to revision ${compactedRevision}`
+  if (names.length === 0 && reason === undefined) return
+  const subject = names.join(', ') || 'no member'
+  await recordEvent(store, { actor: describeInvoker(), action: 'defrag', subject, reason })
 }
 
 function suggestFix ({ error, alarm }: DefragReport, flags: DefragFlags): string {

@@ -1,12 +1,14 @@
 /** The commands with which an operator chooses between two clusters: `lockkeeper fence` and `member unfence`. */
 import assert from 'node:assert'
 import type { Command } from 'commander'
+import { recordEvent } from '../../admission/state/history.ts'
 import { clusterOptions, memberOptions } from '../../config/options.ts'
 import type { ClusterFlags, JoinFlags } from '../../config/options.ts'
 import { hexClusterId, hostName, listOf, path } from '../../config/parse.ts'
 import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { hexId, memberId } from '../../lib/etcd.ts'
+import { describeInvoker } from '../../lib/privileges.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import type { FenceNotice } from '../../member/api/fence-schemas.ts'
 import { listOrigins } from '../../member/etcd/clusters.ts'
@@ -167,6 +169,7 @@ async function publishNotices (
   if (!stored.ok) {
     throw new LockkeeperError(`cannot store the fence: ${stored.failure.message}`, { hint: 'Run this command again' })
   }
+  await recordEvent(cluster.deps.store, { actor: describeInvoker(), action: 'fence', subject: notice.clusterId })
 }
 
 async function readKeeper (cluster: Cluster): Promise<Keeper> {

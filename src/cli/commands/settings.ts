@@ -12,6 +12,7 @@ import type { SettingName, Settings } from '../../config/settings.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { isOutcomeUnknown } from '../../lib/etcd.ts'
 import { urlPort } from '../../lib/net.ts'
+import { describeInvoker } from '../../lib/privileges.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
 import { syncMember } from '../../member/sync/sync.ts'
@@ -112,7 +113,7 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
     // Keep the settings that only a newer version of Lockkeeper knows.
     const unknown = Object.fromEntries(Object.entries(stored).filter(([name]) => !isSettingName(name)))
     return Buffer.byteLength(JSON.stringify(unknown)) > MAX_UNKNOWN_BYTES ? updated : { ...unknown, ...updated }
-  }, view.settingsSource.version)
+  }, view.settingsSource.version, describeInvoker())
   if (!result.ok) {
     const { failure } = result
     const hint = isOutcomeUnknown(failure) ? '. Check `lockkeeper settings show`, or repeat this command' : ''

@@ -2,7 +2,7 @@
 import { errorMessage } from '../../lib/errors.ts'
 import type { AsOwner } from '../../lib/privileges.ts'
 import type { Result } from '../../lib/result.ts'
-import { loadMemberOptions } from '../../member/etcd/access.ts'
+import { loadMemberOptions, recordMemberEvent } from '../../member/etcd/access.ts'
 import type { Platform } from '../../member/platform.ts'
 import type { ActiveMember } from '../../member/state/member-file.ts'
 import type { Rotation } from '../../pki/trust/rotation-record.ts'
@@ -27,6 +27,7 @@ export interface FinishingNode {
  */
 export function planFinish (node: FinishingNode, rotation: Rotation | undefined, restarter: Restarter): Plan {
   const { platform: { memberDir }, member, asOwner } = node
+  const isFinishing = rotation?.phase === 'started' || rotation?.phase === 'finishing'
   let summary = ''
   const check = async (): Promise<Result<FinishOutcome>> =>
     asOwner(async () => checkFinished(memberDir, member, rotation))
@@ -36,9 +37,10 @@ export function planFinish (node: FinishingNode, rotation: Rotation | undefined,
     const outcome = await waitUntil(check, transaction)
     for (const message of outcome.review) transaction.onEvent({ kind: 'progress', message })
     summary = outcome.summary
+    if (isFinishing) await asOwner(async () => recordMemberEvent(member, 'rotation-finish'))
   })
   const summarize = async (): Promise<string> => summary
-  if (rotation?.phase !== 'started' && rotation?.phase !== 'finishing') return { steps: [verify], summarize }
+  if (!isFinishing) return { steps: [verify], summarize }
 
   const removal = applyStep('remove the old CAs from the member\'s files', async ({ checkpoint }) => {
     await asOwner(async () => removeOldCas(memberDir, member))

@@ -51,7 +51,9 @@ export const FENCE_RECORD = {
     peerUrls: TEXTS,
     servers: TEXTS,
     /** By the CA of the cluster that stores the record. After `--new-ca`, another CA has signed the notice. */
-    signature: TEXT
+    signature: TEXT,
+    /** Who ran `member unfence`. It is only for the history, and is not signed. */
+    unfencedBy: STRING
   },
   required: ['notice', 'peerUrls', 'servers', 'signature']
 } as const

@@ -1,4 +1,5 @@
 /** Mirrors the fencing state between etcd and this host, so that it survives both an outage and a hostile client. */
+import { recordEvent } from '../../admission/state/history.ts'
 import { isOutcomeUnknown } from '../../lib/etcd.ts'
 import type { Store } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
@@ -57,7 +58,14 @@ export async function syncFenceState (
 async function publishRecords (store: Store, records: readonly FenceRecord[], { ca, phase }: Trust): Promise<void> {
   // A node that has not started the rotation cannot verify them, and would put its own copy back each time.
   if (ca === undefined || phase === 'started') return
-  for (const record of records.filter(each => isAuthenticRecord(each, ca.cert))) await putFenceRecord(store, record)
+  for (const record of records.filter(each => isAuthenticRecord(each, ca.cert))) {
+    const { notice, unfencedBy: actor } = record
+    // The command could not record its event, because this cluster was stopped. The fence is published only once.
+    if (actor !== undefined) {
+      await recordEvent(store, { at: notice.issuedAt, actor, action: 'unfence', subject: notice.clusterId })
+    }
+    await putFenceRecord(store, record)
+  }
 }
 
 /** Checks for quorum with a linearizable read that no client can make large. False also means no response. */

@@ -1,6 +1,7 @@
 /** Lets an operator choose a fenced cluster again. That is a fence in the other direction. */
 import { RefusedError } from '../../lib/errors.ts'
 import { hostOrUrl } from '../../lib/net.ts'
+import { describeInvoker } from '../../lib/privileges.ts'
 import { listSigners } from '../../pki/trust/trust.ts'
 import type { FenceNotice } from '../api/fence-schemas.ts'
 import { listOrigins } from '../etcd/clusters.ts'
@@ -116,5 +117,5 @@ async function stopSuccessor (
   const hasWrongKey = hasNewCa === true && otherCaKey === undefined
   const [notice, ...others] = orders.map(order => order.notice)
   if (notice === undefined || ca?.key === undefined || hasWrongKey) return { outcome, record: undefined }
-  return { outcome, record: signRecord(notice, result, ca.key, others) }
+  return { outcome, record: { ...signRecord(notice, result, ca.key, others), unfencedBy: describeInvoker() } }
 }

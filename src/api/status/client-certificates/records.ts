@@ -2,8 +2,11 @@
  * Stores the records of client certificates in etcd. They share one key, so that a read is bounded by etcd's limit on
  * the size of a request, whatever a client has written.
  */
+import { putEvent } from '../../../admission/state/history.ts'
+import type { NewEvent } from '../../../admission/state/history.ts'
 import type { KeyValue, Store } from '../../../lib/etcd.ts'
 import { BOOLEAN, FLAT_OBJECT, jsonParser, TEXT, TEXTS } from '../../../lib/json.ts'
+import { describeInvoker } from '../../../lib/privileges.ts'
 import type { Result } from '../../../lib/result.ts'
 import { COMMAND_TIMEOUT_MS } from '../../../lib/timeouts.ts'
 import { addRecord, isSelected, MAX_CLIENT_RECORDS } from './rules.ts'
@@ -63,7 +66,7 @@ export async function recordClient (store: Store, record: ClientRecord): Promise
   if (parseRecords(JSON.stringify([record])) === undefined) {
     return { ok: false, message: 'its directory or its endpoints are too long, or contain control characters' }
   }
-  return update(store, stored => {
+  return update(store, { action: 'cert-issue', subject: record.name }, stored => {
     const records = addRecord(stored.ok ? stored.records : [], record)
     if (records !== undefined) return { ok: true, records, wasMalformed: !stored.ok }
     const message = `the limit of ${MAX_CLIENT_RECORDS} records is reached. Make room with \`lockkeeper cert forget\``
@@ -75,7 +78,7 @@ export async function recordClient (store: Store, record: ClientRecord): Promise
 export async function forgetClient (
   store: Store, selector: ClientSelector
 ): Promise<Result<{ forgotten: readonly ClientRecord[] }>> {
-  return update(store, stored => {
+  return update(store, { action: 'cert-forget', subject: selector.name }, stored => {
     if (!stored.ok) return stored
     const forgotten = stored.records.filter(record => isSelected(record, selector))
     return { ok: true, records: stored.records.filter(record => !forgotten.includes(record)), forgotten }
@@ -84,7 +87,7 @@ export async function forgetClient (
 
 /** Changes the records with a compare-and-swap, so that neither a concurrent nor a late write undoes another. */
 async function update<Change extends { records: readonly ClientRecord[] }> (
-  store: Store, change: (stored: ClientRecordsResult) => Result<Change>
+  store: Store, event: Omit<NewEvent, 'actor'>, change: (stored: ClientRecordsResult) => Result<Change>
 ): Promise<Result<Change>> {
   const key = CLIENT_RECORDS_KEY
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
@@ -93,9 +96,11 @@ async function update<Change extends { records: readonly ClientRecord[] }> (
     const pair = read.value.reads[0]?.[0]
     const changed = change(decode(pair))
     if (!changed.ok) return changed
+    const value = JSON.stringify(changed.records)
+    const events = value === (pair?.value ?? '[]') ? [] : [putEvent({ ...event, actor: describeInvoker() })]
     const written = await store.txn({
       compare: [{ key, modRevision: pair?.modRevision ?? 0n }],
-      success: [{ op: 'put', key, value: JSON.stringify(changed.records) }]
+      success: [{ op: 'put', key, value }, ...events]
     }, CALL_OPTIONS)
     if (!written.ok) return { ok: false, message: written.failure.message }
     if (written.value.succeeded) return changed

@@ -10,6 +10,7 @@ import type { EtcdOptions } from '../../../etcd/connect.ts'
 import { readLocalSettings } from '../../../etcd/local/processes.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
 import { hexId, memberId } from '../../../lib/etcd.ts'
+import { describeInvoker } from '../../../lib/privileges.ts'
 import { READ_TIMEOUT_MS } from '../../../lib/timeouts.ts'
 import { readSettingsFile } from '../../../server/settings-file.ts'
 
@@ -34,7 +35,7 @@ export async function importLocalSettings (view: ClusterView, etcd: EtcdOptions,
   if (assignments.length === 0) return []
 
   const update = async (change: Parameters<typeof updateSettings>[1]): Promise<void> => {
-    const result = await withEtcd(etcd, async ({ store }) => updateSettings(store, change, copy))
+    const result = await withEtcd(etcd, async ({ store }) => updateSettings(store, change, copy, describeInvoker()))
     if (!result.ok) throw new LockkeeperError(result.failure.message, { code: 'EtcdUnavailable' })
   }
   const description = `store the local member's flags as cluster settings (${assignments.join(', ')})`

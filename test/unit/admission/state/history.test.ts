@@ -65,7 +65,7 @@ t.test('each action keeps the events that were written last, whatever their time
   }
   const expected = ['', ...subjects.slice(20).reverse()]
   t.same((await list(store)).map(({ subject }) => subject), expected, 'before pruning')
-  t.ok(await pruneEvents(store, 'token-create'))
+  t.ok(await pruneEvents(store))
   t.same((await list(store)).map(({ subject }) => subject), expected)
   t.equal(store.keys().length, expected.length)
 })
