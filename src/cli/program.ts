@@ -43,6 +43,7 @@ const COMMANDS: CommandLoaders = {
   pause: async () => (await import('./commands/pause.ts')).pauseCommand(),
   resume: async () => (await import('./commands/pause.ts')).resumeCommand(),
   defrag: async () => (await import('./commands/defrag.ts')).defragCommand(),
+  docs: async () => (await import('./commands/docs.ts')).docsCommand(),
   completion: async () => (await import('./commands/completion.ts')).completionCommand(),
   complete: async () => (await import('./commands/completion.ts')).completeCommand(loadProgram)
 }

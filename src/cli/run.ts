@@ -6,6 +6,7 @@ import { ERROR_PREFIX, EXIT, LockkeeperError } from '../lib/errors.ts'
 import { formatBlock, formatLine } from '../lib/message.ts'
 import { sanitizeLines } from '../lib/sanitize.ts'
 import { describeError } from './errors.ts'
+import { appendDocsCommands } from './manual/references.ts'
 
 /**
  * Runs the command that the process's arguments select, prints its error if it fails, and exits the process.
@@ -22,8 +23,8 @@ export async function runProgram (
     // commander has already printed the message. It also throws for --help and --version, with exit code 0.
     if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.success : EXIT.usage
     const { message, exitCode } = describeError(error)
-    const format = isStderrJournal() ? formatLine : formatBlock
-    const output = format({ ...message, hint: message.hint ?? suggestFix?.(error) })
+    const parts = { ...message, hint: message.hint ?? suggestFix?.(error) }
+    const output = isStderrJournal() ? formatLine(parts) : appendDocsCommands(formatBlock(parts))
     process.stderr.write(`${ERROR_PREFIX}${sanitizeLines(output)}\n`)
     return exitCode
   })

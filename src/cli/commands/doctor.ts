@@ -25,6 +25,7 @@ import { runHostChecks } from '../doctor/host-survey.ts'
 import { diagnoseMissingMember } from '../doctor/outage.ts'
 import { environment } from '../environment.ts'
 import { describeError, fileErrorRemediation } from '../errors.ts'
+import { appendDocsCommands } from '../manual/references.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { printResult } from '../output/result.ts'
@@ -73,7 +74,7 @@ function formatDoctorReport ({ findings, protection, backups }: Report): string 
   const lines: string[] = []
   if (protection !== undefined) lines.push(formatProtection(protection))
   if (backups !== undefined) lines.push(formatBackupStatus(backups, Date.now()))
-  return [...lines, formatFindings(findings)].join('\n')
+  return appendDocsCommands([...lines, formatFindings(findings)].join('\n'))
 }
 
 function formatFindings (findings: readonly Finding[]): string {

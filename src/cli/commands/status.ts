@@ -33,6 +33,7 @@ import { API_TIMEOUT_MS, checkSharedUrl, probeApi } from '../doctor/join-api.ts'
 import { diagnoseOutage } from '../doctor/outage.ts'
 import { checkRecordedFlags } from '../doctor/recorded-flags.ts'
 import { diagnoseConflicts } from '../doctor/split-brain.ts'
+import { appendDocsCommands } from '../manual/references.ts'
 import { withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { formatElection, toElectionStatus } from '../output/election.ts'
@@ -203,8 +204,9 @@ function describeAdmission ({ blocker, replicas, findings }: AdmissionStatus): s
 }
 
 function formatFindings (findings: readonly Finding[]): string {
-  return groupByRemediation(findings).map(group => {
+  const groups = groupByRemediation(findings).map(group => {
     const messages = group.findings.map(({ code, message }) => `[${code}] ${message}`)
     return [...messages, `  ${formatHint(group.remediation, '  ')}`].join('\n')
-  }).join('\n\n')
+  })
+  return appendDocsCommands(groups.join('\n\n'))
 }

@@ -2,6 +2,8 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Command } from 'commander'
+import { readManual } from '../../../src/cli/manual/pages.ts'
+import { appendDocsCommands } from '../../../src/cli/manual/references.ts'
 import { loadProgram } from '../../../src/cli/program.ts'
 import { flattenCommands } from '../../../src/cli/run.ts'
 import { REPO_ROOT } from '../../support/executable.ts'
@@ -114,4 +116,13 @@ t.test('no message is a paragraph', async t => {
   const messages = [...declarations].flatMap(([key, each]) => NO_MESSAGES.test(key) ? [] : each.messages)
   t.ok(messages.length > 1_000)
   t.same(messages.filter(message => message.split(/\s+/).length > MAX_WORDS), [])
+})
+
+t.test('`docs` prints every reference in a message, as it is and by the command that follows the message', async t => {
+  // The reference's tables have relative links, which start with dots.
+  const pattern = /(?:"[^"]+" in )?(?<![\w./])[\w/]*docs\/[\w-]+\.md/g
+  const references = [...declarations.values()].flatMap(({ messages }) => messages.join('\n').match(pattern) ?? [])
+  const follow = (text: string): string => readManual(appendDocsCommands(text).split('lockkeeper docs ')[1] ?? '')
+  t.ok(references.length > 80)
+  t.same([...new Set(references)].filter(reference => follow(reference) !== readManual(reference)), [])
 })
