@@ -89,6 +89,18 @@ const cases: readonly AlertCase[] = [
   }],
   ['LockkeeperNoFailureTolerance', 'inactive', 8, maintenanceSeries(1)],
   ['LockkeeperNoFailureTolerance', 'firing', 8, maintenanceSeries(2)],
+  ['LockkeeperTwoVoters', 'inactive', 59, { 'lockkeeper_members{role="voter",health="healthy"}': '2x70' }],
+  ['LockkeeperTwoVoters', 'firing', 61, {
+    'lockkeeper_members{role="voter",health="healthy",instance="a"}': '2x70',
+    'lockkeeper_members{role="voter",health="healthy",instance="b"}': '1x70',
+    'lockkeeper_members{role="voter",health="slow",instance="b"}': '1x70',
+    'lockkeeper_members{role="learner",health="down",instance="b"}': '1x70'
+  }],
+  ['LockkeeperTwoVoters', 'inactive', 61, { 'lockkeeper_members{role="voter",health="healthy"}': '1x70' }],
+  ['LockkeeperTwoVoters', 'inactive', 61, {
+    'lockkeeper_members{role="voter",health="healthy"}': '2x70',
+    'lockkeeper_members{role="voter",health="down"}': '1x70'
+  }],
   ['LockkeeperMaintenanceOverdue', 'inactive', 59, { lockkeeper_maintenance_start_timestamp_seconds: '0x70' }],
   ['LockkeeperMaintenanceOverdue', 'firing', 62, { lockkeeper_maintenance_start_timestamp_seconds: '0x70' }],
   ['LockkeeperJoinStuck', 'firing', 20, { lockkeeper_join_lock_acquired_timestamp_seconds: '1x30' }],
