@@ -164,8 +164,12 @@ t.test('the recovery runbooks each end with three voters that survive a reboot',
     await runCodeBlocks('backup.md', machines, 'Restore a backup')
   })
   await checkRunbook('a survivor is restored', async () => {
+    const viewerToken = await second.mustRun('lockkeeper token create --role viewer --format bearer 2> /dev/null')
+    const [id = ''] = viewerToken.split('.')
     await stopEtcd([first, third])
-    await runCodeBlocks('backup.md', [second, first, third], 'Restore from a survivor')
+    const survivor = { ...second, mustRun: async (script: string) => second.mustRun(`TOKEN_ID=${id}; ${script}`) }
+    await runCodeBlocks('backup.md', [survivor, first, third], 'Restore from a survivor')
+    t.match(await second.mustRun('lockkeeper token list'), id, 'Prometheus keeps its token')
   })
   t.match(await listClients(), 'long-lived', 'a restore keeps the records of certificates that stay valid')
   await checkRunbook('the CAs are replaced', async () => {
