@@ -19,7 +19,7 @@ import { readView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
 import { runClusterChecks } from '../doctor/cluster-survey.ts'
-import { addK0sFinding, omitExplainedExit } from '../doctor/consequences.ts'
+import { addK0sFinding, omitExplainedExit, omitExplainedRejection } from '../doctor/consequences.ts'
 import type { Report } from '../doctor/context.ts'
 import { runHostChecks } from '../doctor/host-survey.ts'
 import { diagnoseMissingMember } from '../doctor/outage.ts'
@@ -125,7 +125,8 @@ async function diagnose (flags: DoctorFlags): Promise<Report> {
   })
   const hostFindings = await asMemberOwner(platform.memberDir, async () => runHostChecks(platform))
   // A host that the others reject sees a cluster without quorum. The remedies for that would harm a healthy one.
-  if (hostFindings.some(({ code }) => code === 'HostUnrecognized')) return { findings: hostFindings }
+  const isRejected = hostFindings.some(({ code }) => code === 'HostUnrecognized')
+  if (isRejected) return { findings: omitExplainedRejection(hostFindings) }
   const unread = serviceFacts === undefined ? [SYSTEMD_TIMED_OUT] : []
   return { ...report, findings: omitExplainedExit([...hostFindings, ...report.findings, ...unread]) }
 }

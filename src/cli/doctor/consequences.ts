@@ -34,3 +34,9 @@ export function omitExplainedExit (findings: readonly Finding[]): Finding[] {
   const isExplained = findings.some(({ code }) => EXIT_CAUSES.includes(code))
   return findings.filter(({ code }) => !isExplained || code !== 'EtcdExited')
 }
+
+/** Omits that the other members reject a host whose address is missing, which has the same cause and remedy. */
+export function omitExplainedRejection (findings: readonly Finding[]): Finding[] {
+  const isExplained = findings.some(({ code }) => code === 'AddressMissing')
+  return findings.filter(({ code }) => !isExplained || code !== 'HostUnrecognized')
+}

@@ -4,6 +4,7 @@ import { isIP } from 'node:net'
 import { isLocalAddress, isLoopback, urlHost } from '../../lib/net.ts'
 import { subjectAltNames } from '../../pki/certificates.ts'
 import type { Platform } from '../platform.ts'
+import { moveHint } from '../remedies.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { decideAddresses } from './rules.ts'
 import type { CertAddressDecision, CertAddressFacts } from './rules.ts'
@@ -13,16 +14,25 @@ export function assessAddressesLocally (platform: Platform, member: AdmittedMemb
   return decideAddresses(readLocalFacts(platform, member))
 }
 
-/** Explains that this host is, or may be, a copy. The remediation has no effect on the original member. */
+/** Explains why the others do not take this host for the member. No remediation affects another host's member. */
 export function describeUnrecognized (
-  { remedies }: Platform, { node, memberId, peerUrl, original }: AdmittedMember
+  { remedies }: Platform, { node, memberId, peerUrl, isBehindNat, original }: AdmittedMember
 ): { readonly message: string, readonly remediation: string } {
-  const message = original === undefined
-    ? `This host may be a copy of ${node}: the other members reject its address, and do not find it at ${peerUrl}`
-    : `This host has a copy of ${node}, which was found running at ${original.url}`
-  const remediation = 'To make a copy a new member, give it its own host name, --name and --peer-url, and ' +
+  const copyHint = 'To make a copy a new member, give it its own host name, --name and --peer-url, and ' +
     `${remedies.replace(memberId)}. See "A member's machine was cloned" in docs/runbooks.md`
-  return { message, remediation }
+  if (original !== undefined) {
+    const message = `This host has a copy of ${node}, which was found running at ${original.url}`
+    return { message, remediation: copyHint }
+  }
+  if (isBehindNat !== true && !isLocalAddress(urlHost(peerUrl))) {
+    const message = `The other members reject this host, which lacks the address of its peer URL ${peerUrl}`
+    return { message, remediation: `Restore the address. ${moveHint(remedies)}` }
+  }
+  return {
+    message: `This host has a new address, or may be a copy of ${node}: the other members reject its address, and ` +
+      `do not find it at ${peerUrl}`,
+    remediation: `If it is the original, make that URL lead to it from the other hosts. ${copyHint}`
+  }
 }
 
 /** Returns the names in a certificate file, or none if it is missing or corrupt, which its renewal reports. */

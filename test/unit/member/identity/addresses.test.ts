@@ -107,6 +107,17 @@ t.test('a host whose addresses are not in the certificate', async t => {
     return { memberDir, files, member, readCert, readNames: async () => subjectAltNames(await readCert()) }
   }
 
+  await t.test('is taken for a copy only on evidence, if it lacks the address of its peer URL', async t => {
+    const { memberDir, member } = await setUp(t, [rejecting])
+    const explain = async (change: Partial<AdmittedMember>): Promise<string | undefined> => {
+      const moved = { ...member, isBehindNat: undefined, ...change }
+      return (await renewCertificate(joinPlatform(memberDir), moved, 'first-sync', assessAddresses))?.message
+    }
+    t.match(await explain({}), /Restore the address.*--peer-url/)
+    t.notMatch(await explain({}), /copy|--move-aside/)
+    t.match(await explain({ original: { url: member.clientUrl, raftIndex: 1 } }), /has a copy of m3.*--move-aside 3/)
+  })
+
   for (const hasCaKey of [true, false]) {
     const signer = hasCaKey ? 'with the CA key' : 'through a server'
     await t.test(`adds nothing if a peer rejects it, and reports that it may be a copy, ${signer}`, async t => {
