@@ -43,7 +43,7 @@ export async function approveNames (
 
   const addresses = (await resolveHost(host)).map(normalizeHost)
   if (addresses.length === 0 && peerCidr.length > 0) {
-    return deny(`cannot resolve ${host} to check it against --peer-cidr. Add it to the server's DNS or /etc/hosts`)
+    return deny(`cannot resolve ${host} to check it against --peer-cidr. Check the server's DNS or /etc/hosts`)
   }
   const addressError = validatePeerAddresses(host, addresses, peerCidr)
   if (addressError !== undefined) return deny(`${addressError}. Change the peer URL, or the server's --peer-cidr`)

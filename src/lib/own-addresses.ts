@@ -1,6 +1,6 @@
 /** Tells a host's own IP addresses from virtual ones, which move to another host in a failover. */
 import { isIP, isIPv4 } from 'node:net'
-import { listInterfaceAddresses, preferSubnets } from './net.ts'
+import { isLocalAddress, isLoopback, listInterfaceAddresses, preferSubnets } from './net.ts'
 import type { InterfaceAddress } from './net.ts'
 
 type OwnAddresses =
@@ -60,4 +60,11 @@ function hasSameDeviceAndFamily (a: InterfaceAddress, b: InterfaceAddress): bool
 /** Lists the addresses that a message may suggest for a peer URL. */
 export function listAlternativeAddresses (): readonly string[] {
   return selectOwnAddresses(listInterfaceAddresses(), []).addresses
+}
+
+/** Returns an explanation if a host that was meant for the network is one of this machine's own IP addresses. */
+export function explainOwnAddress (host: string): string | undefined {
+  if (isIP(host) === 0 || isLoopback(host) || !isLocalAddress(host)) return undefined
+  return `${host} is an address of this host, so it has dialed itself. If another host has that address too, as ` +
+    'under Vagrant, give that node a different --peer-url, or its server a different --listen, and create a new token'
 }

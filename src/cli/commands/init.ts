@@ -9,6 +9,7 @@ import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { commandName } from '../../lib/program.ts'
 import { quoteShellArg, sanitize } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
+import { describeOtherAddresses } from '../../member/etcd/own-addresses.ts'
 import type { Remedies } from '../../member/remedies.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
 import { readMemberFile } from '../../member/state/member-file.ts'
@@ -77,7 +78,12 @@ async function init (flags: InitFlags, remedies: Remedies): Promise<boolean> {
     remedies,
     remediesFor,
     signal: interrupt.signal,
-    onPreflight: ({ peerUrl }) => { report(`checking that no existing cluster expects this host at ${peerUrl}…`) }
+    onPreflight ({ peerUrl }) {
+      const isDefault = (flags.peerUrl ?? flags.listen.host) === undefined
+      const choice = isDefault ? describeOtherAddresses(peerUrl, remedies) : undefined
+      if (choice !== undefined) report(choice)
+      report(`checking that no existing cluster expects this host at ${peerUrl}…`)
+    }
   }).catch((cause: unknown) => {
     if (!interrupt.signal.aborted) throw cause
     throw new LockkeeperError('interrupted before the cluster was created', { code: 'Interrupted', cause })

@@ -11,6 +11,7 @@ import type { JoinToken } from '../../api/tokens/join-token.ts'
 import { resolveHost } from '../../lib/dns.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
+import { explainOwnAddress } from '../../lib/own-addresses.ts'
 import { parseTimestamp } from '../../lib/timestamp.ts'
 import { parseCertificate, parseDryRun, parseJoin, parseProblem } from './responses.ts'
 import type { CertificateBody, DryRunBody, JoinBody, ProblemBody } from './response-schemas.ts'
@@ -262,7 +263,7 @@ async function sendTo<Body> (
     })
     return toApiResponse(response, parse)
   } catch (error) {
-    throw toConnectionError(error, url.host)
+    throw toConnectionError(error, url)
   }
 }
 
@@ -291,13 +292,18 @@ function toApiResponse<Body> (
   }
 }
 
-function toConnectionError (cause: unknown, host: string): ApiConnectionError {
+function toConnectionError (cause: unknown, { host, href }: URL): ApiConnectionError {
   const { code = '', message } = cause as NodeJS.ErrnoException
+  // This host may well run the server, so the usual hint comes first.
+  const addCause = (hint?: string): string | undefined => {
+    return hint && [hint, explainOwnAddress(urlHost(href))].filter(part => part !== undefined).join('. ')
+  }
   if (UNTRUSTED_SERVER_CODE.test(code)) {
     return new ApiConnectionError(`cannot verify ${host}: its certificate does not match the join token (${code})`,
-      { code: 'ServerUntrusted', cause, hint: 'Use a token that was created for this server' })
+      { code: 'ServerUntrusted', cause, hint: addCause('Use a token that was created for this server') })
   }
   // If every address of a host fails, Node throws an AggregateError with an empty message.
   const [detail, hint] = CONNECTION_FAILURES.get(code) ?? [message || code]
-  return new ApiConnectionError(`request to ${host} failed: ${detail}`, { code: 'ServerUnreachable', cause, hint })
+  return new ApiConnectionError(`request to ${host} failed: ${detail}`,
+    { code: 'ServerUnreachable', cause, hint: addCause(hint) })
 }

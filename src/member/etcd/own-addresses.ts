@@ -1,9 +1,11 @@
 /** Keeps virtual IP addresses out of default peer URLs. After a failover, such a URL would lead to another host. */
+import { isIP } from 'node:net'
 import { resolveHost } from '../../lib/dns.ts'
 import { listInterfaceAddresses, normalizeHost, urlHost } from '../../lib/net.ts'
-import { selectOwnAddresses, selectRoutedAddresses } from '../../lib/own-addresses.ts'
+import { listAlternativeAddresses, selectOwnAddresses, selectRoutedAddresses } from '../../lib/own-addresses.ts'
 import type { Route } from '../../lib/own-addresses.ts'
 import { MemberUsageError } from '../errors.ts'
+import type { Remedies } from '../remedies.ts'
 
 /**
  * Lists the addresses that a default peer URL may have, best first.
@@ -26,4 +28,18 @@ export async function listOwnAddresses (externalUrl: string | undefined, route?:
 export async function chooseOwnAddress (externalUrl: string | undefined): Promise<string> {
   const [address = '127.0.0.1'] = await listOwnAddresses(externalUrl)
   return address
+}
+
+/**
+ * Names the addresses that a default peer URL has passed over, if there are any. The default can be wrong: under
+ * Vagrant, every host has the same first address.
+ */
+export function describeOtherAddresses (
+  peerUrl: string, { move }: Pick<Remedies, 'move'>, all = listAlternativeAddresses()
+): string | undefined {
+  const chosen = urlHost(peerUrl)
+  const others = all.filter(address => address !== chosen && isIP(address) === isIP(chosen))
+  if (others.length === 0) return undefined
+  return `chose the address ${chosen}, but this host also has ${others.join(', ')}. If the other hosts cannot reach ` +
+    `${chosen}, ${move} before you create a token`
 }

@@ -45,7 +45,7 @@ export async function survey (search: Search, processId: string, signal: AbortSi
     const name = urlHost(url)
     const resolved = await resolveRecently(name, DNS_MAX_AGE_MS)
     const addresses = [...new Set(resolved)].sort().slice(0, MAX_ADDRESSES_PER_NAME)
-    if (addresses.length === 0) return [{ kind: 'silent', url, detail: 'the name does not resolve' }]
+    if (addresses.length === 0) return [{ kind: 'silent', url, detail: 'the name is unknown, or DNS is slow' }]
     const prefix = new URL(url).pathname.replace(/\/$/, '')
     return Promise.all(addresses.map(async address => {
       return probe({ url: replaceHost(url, address) + prefix, name, ca, serverNames, processId }, signal)

@@ -5,10 +5,9 @@ import { AUTO_TLS_HINT } from '../../../api/status/issuer.ts'
 import type { EtcdHttpClient } from '../../../etcd/probe/http-client.ts'
 import { dial } from '../../../lib/dial.ts'
 import type { DialResult } from '../../../lib/dial.ts'
-import { resolveHost } from '../../../lib/dns.ts'
 import { formatLine } from '../../../lib/message.ts'
 import { isLocalAddress, listHosts, urlHost } from '../../../lib/net.ts'
-import { listAlternativeAddresses } from '../../../lib/own-addresses.ts'
+import { explainOwnAddress, listAlternativeAddresses } from '../../../lib/own-addresses.ts'
 import { describeResponse } from '../../api/client.ts'
 import type { ApiResponse } from '../../api/client.ts'
 import { listPeerUrls } from '../../api/responses.ts'
@@ -152,15 +151,17 @@ async function findPeerBlocker (
   if (results.includes(true)) return undefined
   const rejection = needsCertificate(config) ? undefined : await findRejection(client, urls)
   if (rejection !== undefined) return { reason: 'PeerUnreachable', detail: formatLine(rejection) }
-  const hosts = listHosts(urls)
-  const addresses = await Promise.all(hosts.map(resolveHost))
-  if (hosts.length > 0 && addresses.flat().length === 0) {
-    const detail = `cannot resolve the member host name ${hosts.join(' or ')}. Add it to DNS or /etc/hosts`
+  const dials = await Promise.all(urls.map(async url => dial(url, REACHABILITY_TIMEOUT_MS)))
+  if (dials.length > 0 && dials.every(({ lookupFailure }) => lookupFailure !== undefined)) {
+    const hint = dials.every(({ lookupFailure }) => lookupFailure === 'not-found')
+      ? 'Add it to DNS or /etc/hosts'
+      : 'No name server answered in time. Check this host\'s resolver, or add the name to /etc/hosts'
+    const detail = `cannot resolve the member host name ${listHosts(urls).join(' or ')}. ${hint}`
     return { reason: 'PeerUnresolvable', detail }
   }
-  const dials = await Promise.all(urls.map(async url => dial(url, REACHABILITY_TIMEOUT_MS)))
   const { port = 'unknown' } = dials.find(result => result.port !== 'unknown') ?? {}
-  const detail = `cannot reach the member at ${urls.join(' or ')} from this host: ${PEER_PORT_HINTS[port]}`
+  const hints = [PEER_PORT_HINTS[port], ...listHosts(urls).flatMap(host => explainOwnAddress(host) ?? [])]
+  const detail = `cannot reach the member at ${urls.join(' or ')} from this host: ${hints.join('. ')}`
   return { reason: 'PeerUnreachable', detail }
 }
 

@@ -23,7 +23,7 @@ import { UsageError } from '../../../lib/errors.ts'
 import { formatLine } from '../../../lib/message.ts'
 import type { ExtraFlags } from '../../../member/etcd/config.ts'
 import { releasePreferredPorts } from '../../../member/etcd/free-port.ts'
-import { chooseOwnAddress } from '../../../member/etcd/own-addresses.ts'
+import { chooseOwnAddress, describeOtherAddresses } from '../../../member/etcd/own-addresses.ts'
 import { chooseFirstPeerUrl } from '../../../member/etcd/urls.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
 import { asMemberOwner } from '../../../member/state/member-file.ts'
@@ -156,6 +156,8 @@ async function gatherServiceEvidence ({ memberDir, existing }: BootstrapOptions)
 async function chooseMember (options: BootstrapOptions, { onEvent }: PlanContext): Promise<FirstMember> {
   const { memberDir, settings: { 'external-url': externalUrl }, etcd } = options
   const peerUrl = options.peerUrl ?? await chooseFirstPeerUrl(await chooseOwnAddress(externalUrl), memberDir)
+  const choice = options.peerUrl === undefined ? describeOtherAddresses(peerUrl, SYSTEMD_REMEDIES) : undefined
+  if (choice !== undefined) onEvent({ kind: 'progress', message: choice })
   const message = `check that no existing cluster expects this host at ${peerUrl}`
   onEvent({ kind: 'step', phase: 'preflight', message })
   return { memberDir, name: options.name ?? hostname(), peerUrl, etcdBinary: etcd.sourcePath }

@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import t from 'tap'
+import { hostAddresses } from '../../../../src/lib/net.ts'
 import { describeResponse, parseRetryAfterMs, postDryRun } from '../../../../src/member/api/client.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { freeUrl } from '../../../support/free-url.ts'
@@ -85,6 +86,16 @@ t.test('reports an untrusted server as permanent only if no other server could b
   await t.rejects(postDryRun({ ...untrusting, fallbackServers: [await freeUrl('https')] }, PARAMS, signal),
     { code: 'ServerUnreachable', message: /does not match the join token.*ECONNREFUSED/ })
   t.same(requests, [], 'the token is never sent to an untrusted server')
+})
+
+const ownAddress = hostAddresses().find(address => !address.includes(':'))
+
+t.test('notices that the server\'s address is also its own', { skip: ownAddress === undefined }, async t => {
+  const { token } = await startStubServer(t, [])
+  await t.rejects(postDryRun({ ...token, server: `https://${ownAddress}:1` }, PARAMS, signal),
+    { code: 'ServerUnreachable', message: /ECONNREFUSED.*dialed itself.*--peer-url/ })
+  await t.rejects(postDryRun({ ...token, server: 'https://127.0.0.1:1' }, PARAMS, signal),
+    { code: 'ServerUnreachable', message: /port is correct$/ })
 })
 
 t.test('fails over from a server that rate-limits the request', async t => {

@@ -3,6 +3,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import t from 'tap'
+import { hostAddresses } from '../../../../../src/lib/net.ts'
 import { buildMemberConfig, parseExtraFlags } from '../../../../../src/member/etcd/config.ts'
 import { findFreePort } from '../../../../../src/member/etcd/free-port.ts'
 import { findPreflightBlocker } from '../../../../../src/member/join/preflight/readiness.ts'
@@ -10,6 +11,7 @@ import type { PreflightBlocker } from '../../../../../src/member/join/preflight/
 import { MemberDir } from '../../../../../src/member/state/directory.ts'
 import type { MemberFile } from '../../../../../src/member/state/member-file.ts'
 import { dryRunResponse } from '../../../../support/joiner.ts'
+import { disableDns } from '../../../../support/no-dns.ts'
 
 const memberDir = new MemberDir(tmpdir())
 const MEMBER: MemberFile = { node: 'a', peerUrl: 'https://a:2380', clientUrl: 'https://a:2379', phase: 'intended' }
@@ -42,8 +44,22 @@ t.test('blocks until every member is reachable on at least one URL', async t => 
 })
 
 t.test('blocks if a member\'s host name does not resolve', async t => {
+  disableDns(t)
   const blocker = await findBlocker({ reachableMembers: [{ peerURLs: ['https://m9.invalid:2380'] }] })
-  t.match(blocker, { reason: 'PeerUnresolvable', detail: 'm9.invalid' })
+  t.match(blocker, { reason: 'PeerUnresolvable', detail: 'm9.invalid. Add it to DNS' })
+})
+
+t.test('does not call a name missing if no name server answers', async t => {
+  disableDns(t, 'failed')
+  const blocker = await findBlocker({ reachableMembers: [{ peerURLs: ['https://m9.invalid:2380'] }] })
+  t.match(blocker, { reason: 'PeerUnresolvable', detail: 'm9.invalid. No name server answered' })
+})
+
+const ownAddress = hostAddresses().find(address => !address.includes(':'))
+
+t.test('notices that a member\'s address is also its own', { skip: ownAddress === undefined }, async t => {
+  const blocker = await findBlocker({ reachableMembers: [{ peerURLs: [`https://${ownAddress}:1`] }] })
+  t.match(blocker, { reason: 'PeerUnreachable', detail: /dialed itself.*--peer-url/ })
 })
 
 t.test('blocks if the server cannot reach the joiner', async t => {
