@@ -73,8 +73,8 @@ interface RecordedChoice {
 export interface LastStart {
   /** The error with which etcd exited, if it has not run since. */
   readonly exitError: string | undefined
-  /** True if etcd runs with its previous configuration, because Lockkeeper failed before the start. */
-  readonly isConfigIgnored: boolean
+  /** Set if etcd runs with its previous configuration, because Lockkeeper failed or was too slow before the start. */
+  readonly fallback?: 'failed' | 'timeout' | undefined
 }
 
 export interface UnfenceRequest {

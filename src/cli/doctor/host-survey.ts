@@ -33,7 +33,7 @@ import { diagnoseInterruption, surveyInterruption } from './interruption.ts'
 export async function runHostChecks (platform: Platform): Promise<Finding[]> {
   const { memberDir, remedies } = platform
   const member = await readMemberFile(memberDir)
-  const { exitError, isConfigIgnored } = await platform.readLastStart()
+  const { exitError, fallback } = await platform.readLastStart()
   // etcd's directory may be a mount point.
   const etcdDir = existsSync(memberDir.join('etcd')) ? memberDir.join('etcd') : memberDir.path
   // Behind NAT, etcd does not listen at the peer URL.
@@ -44,7 +44,8 @@ export async function runHostChecks (platform: Platform): Promise<Finding[]> {
   const findings = interruption === undefined ? [] : diagnoseInterruption(interruption, remedies)
   const copies = (await listDefragCopies(etcdDir)).map(copy => join(etcdDir, copy))
   findings.push(...diagnoseDisk(etcdDir, await readFreeSpace(etcdDir), copies))
-  if (isBound) findings.push(...diagnoseAddress(member.peerUrl, remedies))
+  // The address belongs to the original, so a copy must not be told to take it.
+  if (isBound && member.original === undefined) findings.push(...diagnoseAddress(member.peerUrl, remedies))
   if (isActive(member) && await isUnrecognized(platform, member)) {
     const { message, remediation } = describeUnrecognized(platform, member)
     findings.push(createFinding('HostUnrecognized', `${message}.`, `${remediation}.`))
@@ -56,7 +57,7 @@ export async function runHostChecks (platform: Platform): Promise<Finding[]> {
   if (member?.failedFlags !== undefined) {
     findings.push(createFinding('SettingsFailed', `${describeFallback(member.failedFlags)}.`))
   }
-  if (isConfigIgnored) findings.push(diagnoseIgnoredConfig(remedies))
+  if (fallback !== undefined) findings.push(diagnoseIgnoredConfig(fallback, remedies))
   findings.push(...await checkPackages(platform))
   return findings
 }

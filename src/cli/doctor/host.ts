@@ -9,6 +9,7 @@ import { isLocalAddress, isLoopback, urlHost, urlPort } from '../../lib/net.ts'
 import { quoteShellArg } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
 import type { TcpConnection } from '../../lib/tcp-table.ts'
+import type { LastStart } from '../../member/platform.ts'
 import { moveHint } from '../../member/remedies.ts'
 import type { Remedies } from '../../member/remedies.ts'
 import { MIN_FREE_BYTES, WAL_RESERVE_BYTES } from '../../member/storage/disk.ts'
@@ -92,7 +93,12 @@ export function diagnoseLastExit (error: string, remedies: Remedies): Finding {
 }
 
 /** Reports that etcd.service started etcd without the joiner. */
-export function diagnoseIgnoredConfig (remedies: Remedies): Finding {
+export function diagnoseIgnoredConfig (cause: LastStart['fallback'], remedies: Remedies): Finding {
+  if (cause === 'timeout') {
+    return createFinding('ConfigIgnored', 'When etcd last started, etcd.service stopped Lockkeeper at its limit of ' +
+      '10 s, so etcd runs with its previous configuration.',
+    `Check this host's load, disk and DNS, and then ${remedies.start}.`)
+  }
   return createFinding('ConfigIgnored', 'Lockkeeper failed when etcd last started, so etcd runs with its previous ' +
     'configuration.', `To find the error, ${remedies.readLog}. Fix it, and ${remedies.start}.`)
 }

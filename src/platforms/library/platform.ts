@@ -12,7 +12,7 @@ export function libraryPlatform (memberDir: MemberDir): Platform {
     memberDir,
     remedies,
     isProgram: true,
-    readLastStart: async () => ({ exitError: undefined, isConfigIgnored: false }),
+    readLastStart: async () => ({ exitError: undefined }),
     async unfence () {
       throw new UsageError('only a command can lift a fence', { hint: `To do that, ${remedies.unfence}` })
     }

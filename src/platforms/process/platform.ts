@@ -38,7 +38,7 @@ export function foregroundPlatform (memberDir: MemberDir, remedies: Remedies): P
 
 /** Reports how the last start of an etcd child process went. */
 export async function readChildStart (memberDir: MemberDir): Promise<LastStart> {
-  return { exitError: await readStateFile(memberDir.exitFile), isConfigIgnored: false }
+  return { exitError: await readStateFile(memberDir.exitFile) }
 }
 
 /** Without this option, the command might create another member. `run` keeps its member in a subdirectory. */

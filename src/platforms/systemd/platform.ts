@@ -6,7 +6,7 @@ import type { Platform } from '../../member/platform.ts'
 import { OLD_DATA_NOTE } from '../../member/remedies.ts'
 import type { Remedies } from '../../member/remedies.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
-import { hasFallenBack } from './fallback.ts'
+import { hasFallenBack, hasJoinerTimedOut } from './fallback.ts'
 import { findMissingService } from './missing-service.ts'
 import { readInstalledPath, readServiceConfig } from './service-config.ts'
 import { hasSystemd, readLastFailure, readServiceState, runJob } from './systemctl.ts'
@@ -48,20 +48,22 @@ export function isServiceDir (memberDir: MemberDir): boolean {
 export interface ServiceFacts {
   readonly lastFailure?: ServiceFailure | undefined
   readonly isSyncStopped?: boolean
+  readonly hasTimedOut?: boolean
 }
 
 /** Asks systemd about the member's services. Whatever it does not answer is left out. */
 export async function inspectServices (): Promise<ServiceFacts> {
-  const [lastFailure, sync] = await Promise.all([
+  const [lastFailure, sync, hasTimedOut] = await Promise.all([
     readLastFailure(SERVICES.member.name).catch(() => undefined),
-    readServiceState(SERVICES.sync.name).catch(() => undefined)
+    readServiceState(SERVICES.sync.name).catch(() => undefined),
+    hasJoinerTimedOut().catch(() => false)
   ])
-  return { lastFailure, isSyncStopped: sync?.status === 'stopped' }
+  return { lastFailure, isSyncStopped: sync?.status === 'stopped', hasTimedOut }
 }
 
 /** Returns the platform of the member that etcd.service runs. */
 export function systemdPlatform (memberDir: MemberDir, services: ServiceFacts = {}): Platform {
-  const { lastFailure, isSyncStopped = false } = services
+  const { lastFailure, isSyncStopped = false, hasTimedOut = false } = services
   const remedies = SYSTEMD_REMEDIES
   return {
     memberDir,
@@ -69,7 +71,9 @@ export function systemdPlatform (memberDir: MemberDir, services: ServiceFacts = 
     async readLastStart () {
       // In a crash loop, the process that systemd listed has usually exited by now.
       const hasExited = lastFailure !== undefined && !existsSync(`/proc/${lastFailure.pid}`)
-      return { exitError: hasExited ? lastFailure.message : undefined, isConfigIgnored: await hasFallenBack() }
+      const exitError = hasExited ? lastFailure.message : undefined
+      if (!await hasFallenBack()) return { exitError }
+      return { exitError, fallback: hasTimedOut ? 'timeout' : 'failed' }
     },
     services: {
       retire: disableServices,

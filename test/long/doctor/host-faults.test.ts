@@ -59,7 +59,16 @@ t.test('reports a start without Lockkeeper, until the remedy is carried out', as
   const executable = (await third.mustRun('command -v lockkeeper')).trim()
   await third.mustRun(`chmod a-x ${executable}; systemctl restart etcd; chmod a+x ${executable}`)
   const warning = (await diagnose(third)).find(({ code }) => code === 'ConfigIgnored')
-  t.match(warning, { severity: 'warning', remediation: '`lockkeeper install member`' })
+  t.match(warning, { severity: 'warning', remediation: /journalctl.*`lockkeeper install member`/ })
+  await waitUntilHealthy(third)
+})
+
+t.test('names the time limit if Lockkeeper hung before a start', async t => {
+  const executable = (await third.mustRun('command -v lockkeeper')).trim()
+  await third.mustRun(`mv ${executable} ${executable}.real
+    printf '#!/bin/sh\\ntest "$1" = join && exec sleep 60\\nexec ${executable}.real "$@"\\n' > ${executable}
+    chmod a+rx ${executable}; systemctl restart etcd; mv ${executable}.real ${executable}`)
+  t.match((await diagnose(third)).find(({ code }) => code === 'ConfigIgnored'), { message: 'limit of 10 s' })
   await waitUntilHealthy(third)
 })
 

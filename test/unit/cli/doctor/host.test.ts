@@ -4,9 +4,9 @@ import t from 'tap'
 import type { ObservedMember } from '../../../../src/admission/rules/types.ts'
 import { FINDING_CODES } from '../../../../src/api/schemas/finding-codes.ts'
 import { createFinding } from '../../../../src/api/status/findings.ts'
-import { omitExplainedExit } from '../../../../src/cli/doctor/consequences.ts'
+import { omitExplainedExit, omitExplainedRejection } from '../../../../src/cli/doctor/consequences.ts'
 import {
-  diagnoseAddress, diagnoseDisk, diagnoseLastExit, diagnoseReachability
+  diagnoseAddress, diagnoseDisk, diagnoseIgnoredConfig, diagnoseLastExit, diagnoseReachability
 } from '../../../../src/cli/doctor/host.ts'
 import type { TcpConnection } from '../../../../src/lib/tcp-table.ts'
 import { deleteDefragCopy, findNamedCopy, listDefragCopies } from '../../../../src/member/storage/defrag-copies.ts'
@@ -93,4 +93,16 @@ t.test('a fenced or removed member is not advised to restart etcd', async t => {
     t.same(omitExplainedExit([exit, createFinding(code, '', '')]).map(finding => finding.code), [code])
   }
   t.has(omitExplainedExit([exit, createFinding('EtcdUnavailable', '', '')]), [exit])
+})
+
+t.test('a missing address explains why the others reject the host', async t => {
+  const [missing, rejected] = [createFinding('AddressMissing', '', ''), createFinding('HostUnrecognized', '', '')]
+  t.same(omitExplainedRejection([missing, rejected]), [missing])
+  t.same(omitExplainedRejection([rejected]), [rejected])
+})
+
+t.test('a start without Lockkeeper leads to the journal only if that has an error', async t => {
+  t.match(diagnoseIgnoredConfig('failed', SYSTEMD_REMEDIES), { remediation: 'journalctl' })
+  const timedOut = diagnoseIgnoredConfig('timeout', SYSTEMD_REMEDIES)
+  t.match(timedOut, { message: 'limit of 10 s', remediation: /^(?!.*journalctl).*install member/ })
 })
