@@ -32,6 +32,7 @@ const COMMANDS: CommandLoaders = {
   restore: async () => (await import('./commands/restore.ts')).restoreCommand(loadProgram),
   fence: async () => (await import('./commands/fence.ts')).fenceCommand(),
   status: async () => (await import('./commands/status.ts')).statusCommand(),
+  history: async () => (await import('./commands/history.ts')).historyCommand(),
   health: async () => (await import('./commands/health.ts')).healthCommand(),
   doctor: async () => (await import('./commands/doctor.ts')).doctorCommand(),
   member: async args => addCommands(memberCommand(), MEMBER_COMMANDS, args),

@@ -12,6 +12,7 @@ import { estimates } from './estimates.ts'
 import { firstAdmission } from './first-admission.ts'
 import { growth } from './growth.ts'
 import type { GrowthRow } from './growth.ts'
+import { history } from './history.ts'
 import { idle } from './idle.ts'
 import { install } from './install.ts'
 import { largeDatabase } from './large-database.ts'
@@ -22,6 +23,7 @@ import { waiting } from './waiting.ts'
 
 const BENCHMARKS: Record<string, Benchmark> = {
   commands,
+  history,
   install,
   election,
   growth,

@@ -2,6 +2,8 @@
 import { join } from 'node:path'
 import t from 'tap'
 import { NOOP_LOGGER } from '../../../../src/admission/ports.ts'
+import { readEvents } from '../../../../src/admission/state/history.ts'
+import type { NewEvent } from '../../../../src/admission/state/history.ts'
 import { createEtcdTokenStore } from '../../../../src/api/tokens/etcd-store.ts'
 import { createSecretsClient } from '../../../../src/api/tokens/kubernetes-api.ts'
 import { createKubernetesTokenStore } from '../../../../src/api/tokens/kubernetes-store.ts'
@@ -19,6 +21,7 @@ interface Fixture {
   readonly tokens: TokenStore
   /** Makes all further backend requests fail. */
   readonly startOutage: () => void
+  readonly listEvents: () => Promise<readonly NewEvent[]>
 }
 
 const ca = await createCa('kubernetes-ca')
@@ -28,16 +31,23 @@ const STORES: Readonly<Record<string, (t: Teardown, clock: Clock) => Promise<Fix
     const store = createMemoryStore()
     return {
       tokens: createEtcdTokenStore(store, clock, NOOP_LOGGER, ca.key),
-      startOutage: () => { store.injectFaults(() => fail('ambiguous', 'timed out after 2000 ms')) }
+      startOutage: () => { store.injectFaults(() => fail('ambiguous', 'timed out after 2000 ms')) },
+      async listEvents () {
+        const read = await readEvents(store)
+        return read.ok ? read.value : []
+      }
     }
   },
   async 'Kubernetes' (t, clock) {
     const kubernetes = await startKubernetes(t, ca)
     const kubeconfig = join(scratchDirectory(t), 'admin.conf')
     await kubernetes.writeKubeconfig(kubeconfig)
+    const events: NewEvent[] = []
+    const secrets = createSecretsClient(kubeconfig)
     return {
-      tokens: createKubernetesTokenStore(createSecretsClient(kubeconfig), clock, NOOP_LOGGER),
-      startOutage: () => { kubernetes.responseStatus = 503 }
+      tokens: createKubernetesTokenStore(secrets, clock, NOOP_LOGGER, event => events.push(event)),
+      startOutage: () => { kubernetes.responseStatus = 503 },
+      listEvents: async () => events
     }
   }
 }
@@ -77,6 +87,18 @@ for (const [name, open] of Object.entries(STORES)) {
         t.equal((await tokens.authenticate(`${id}.0000000000000000`)).kind, 'unknown')
       }
       t.equal((await tokens.authenticate('malformed')).kind, 'unknown')
+    })
+
+    t.test('records who creates and revokes a token, but no change that did not happen', async t => {
+      const { tokens, listEvents } = await setUp(t)
+      const created = await tokens.create({ role: 'admin', ttlMs: 60_000, caKeys: true, description: 'CI' }, 'dave@m1')
+      const id = created.ok ? created.info.id : ''
+      await tokens.revoke(id, 'token k3x9ab')
+      await tokens.revoke(id, 'erin@m1')
+      t.same((await listEvents()).map(({ actor, action, subject, reason }) => [actor, action, subject, reason]), [
+        ['dave@m1', 'token-create', `admin token ${id}`, 'CI'],
+        ['token k3x9ab', 'token-revoke', id, undefined]
+      ])
     })
 
     t.test('lists a token until it is revoked', async t => {
