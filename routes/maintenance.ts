@@ -51,7 +51,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
   }, async (request, reply) => {
     const member = requireMember(await requireView(views), request.params.id)
     const options = { timeoutMs: reply.negotiateHoldMs(), signal: createDisconnectSignal(reply) }
-    const result = await endMaintenance(member.id, request.query.force === 'true', options)
+    const result = await endMaintenance({ memberId: member.id, force: request.query.force === 'true' }, options)
     if (result.kind !== 'ended') throw new Problem(result.reason, result.detail)
     return reply.status(204).send()
   })

@@ -1,29 +1,31 @@
-/** Begins and ends a member's maintenance. rules/maintenance.ts decides, and this module applies the decision. */
+/** Begins and ends a member's turn to be down. rules/maintenance.ts decides, and this module applies the decision. */
 import { hexId, isOutcomeUnknown, primaryPeerUrl } from '../lib/etcd.ts'
 import type { EtcdFailure, MemberId } from '../lib/etcd.ts'
 import { poll } from '../lib/poll.ts'
 import { skipRepeats } from '../lib/progress.ts'
-import { COMMAND_TIMEOUT_MS } from '../lib/timeouts.ts'
 import type { AdmissionContext } from './context.ts'
 import { failureToWait } from './failures.ts'
+import { Handover } from './handover.ts'
 import { proveBeforeStop } from './proof.ts'
 import { describeOutage } from './responses.ts'
-import { checkCaughtUp, decideMaintenance } from './rules/maintenance.ts'
-import { explainStaleView, ignoreMaintenance, keepsQuorumWithout, readyVoters } from './rules/quorum.ts'
-import { chooseTransferee } from './rules/transferee.ts'
+import { checkCaughtUp, checkMayStop, decideEnd, decideTurn } from './rules/maintenance.ts'
+import type { EndRequest, EndStart, TurnRequest } from './rules/maintenance.ts'
+import { DEFAULT_POLICY } from './rules/policy.ts'
+import { explainStaleView, ignoreMaintenance } from './rules/quorum.ts'
+import { extendWait, findObstacle, NO_WAIT } from './rules/restart.ts'
+import type { RestartWait, WaitLimits } from './rules/restart.ts'
 import { mustWait, refuse } from './rules/types.ts'
-import type { ClusterView, LockValue, Maintenance, ObservedMember, Refusal, Wait } from './rules/types.ts'
+import type {
+  ClusterView, LockValue, Maintenance, ObservedMember, Refusal, StoredMaintenance, Wait
+} from './rules/types.ts'
 import { tryAcquireLock } from './state/join-lock.ts'
 import type { JoinLock } from './state/join-lock.ts'
-import { deleteMaintenance, writeMaintenance } from './state/maintenance.ts'
+import { deleteMaintenance, renewMaintenance, writeMaintenance } from './state/maintenance.ts'
 
 const RETRY_INTERVAL_MS = 500
-const LOST_RACE = mustWait('MaintenanceInProgress', 'another host is changing the cluster')
+const LOST_RACE = mustWait('JoinInProgress', 'another host is changing the cluster')
 
-export interface MaintenanceRequest extends Omit<Maintenance, 'since'> {
-  /** Whether the operator accepts that a cluster of one or two voters stops while the member is down. */
-  readonly allowOutage: boolean
-}
+export interface MaintenanceRequest extends TurnRequest, Pick<Maintenance, 'memberId' | 'reason'> {}
 
 export interface WaitOptions {
   /** How long to retry while the request is blocked. */
@@ -37,67 +39,82 @@ export interface WaitOptions {
 export interface Begun {
   readonly kind: 'begun'
   readonly maintenance: Maintenance
-  /** Set if the member was the leader, and no other is known to have taken over. */
+  /** Set for a restart's turn. */
+  readonly leaseId: string | undefined
+  /** Set if the member is the leader, because this host cannot move the leadership. */
   readonly isLeader: boolean
 }
 
 export interface Ended {
   readonly kind: 'ended'
+  /** False if the member had no turn that this request could end. */
+  readonly hadTurn: boolean
 }
 
 type Blocker = Wait | Refusal
+type Attempt<Done> = (view: ClusterView | undefined) => Promise<Done | Blocker>
 
 /** Waits for the member's turn, and takes it. Idempotent. It is for the caller to take the member down. */
 export async function beginMaintenance (
   context: AdmissionContext, request: MaintenanceRequest, options: WaitOptions
 ): Promise<Begun | Blocker> {
-  return retryWhileBlocked(context, options, async view => tryBegin(context, request, view))
+  const handover = new Handover(context)
+  return retryWhileBlocked(context, options, async view => tryBegin(context, request, handover, view))
 }
 
 /**
- * Waits until the member has caught up, and gives up its turn. Succeeds at once if the member has no turn.
- * @param force gives up the turn whatever the member's state
+ * Like {@link beginMaintenance}, for a restart, which gives up on each obstacle after its own time.
+ * @param findLimits returns the limits, given the wait so far
  */
-export async function endMaintenance (
-  context: AdmissionContext, id: MemberId, force: boolean, options: WaitOptions
-): Promise<Ended | Blocker> {
-  return retryWhileBlocked(context, options, async (view): Promise<Ended | Blocker> => {
-    if (view.stale) return explainStaleView(view)
-    const { maintenance } = view
-    if (maintenance?.memberId !== id) return { kind: 'ended' }
-    const blocker = force ? undefined : await proveCaughtUp(context, ignoreMaintenance(view), id)
-    if (blocker !== undefined) return blocker
-    const deleted = await deleteMaintenance(context.deps.store, maintenance)
-    if (!deleted.ok) return explainWriteFailure(deleted.failure)
-    return deleted.value ? { kind: 'ended' } : LOST_RACE
-  })
+export async function beginRestart (
+  context: AdmissionContext, request: Omit<MaintenanceRequest, 'isRestart'>,
+  findLimits: (wait: RestartWait) => WaitLimits, options: WaitOptions
+): Promise<{ readonly result: Begun | Blocker, readonly wait: RestartWait }> {
+  const { deps: { clock }, views } = context
+  const handover = new Handover(context)
+  let wait = NO_WAIT
+  let countedUntilMs = clock.now()
+  function isWorthWaiting (blocker: Wait): boolean {
+    const obstacle = findObstacle(blocker, views.latest())
+    wait = extendWait(wait, obstacle, clock.now() - countedUntilMs)
+    countedUntilMs = clock.now()
+    return (wait.spentMs[obstacle] ?? 0) < findLimits(wait)[obstacle]
+  }
+  const attempt: Attempt<Begun> = async view => tryBegin(context, { ...request, isRestart: true }, handover, view)
+  const result = await retryWhileBlocked(context, options, attempt, isWorthWaiting)
+  return { result, wait }
+}
+
+/** Returns the lease of a restart's turn. A `turn-timeout` of 0 does not apply to an installer, which needs one. */
+export function findTurnTtlMs ({ policy }: AdmissionContext): number {
+  return policy().turnTimeoutMs || DEFAULT_POLICY.turnTimeoutMs
 }
 
 /** Repeats `attempt` with a fresh view for as long as it has to wait, and returns its last result. */
-async function retryWhileBlocked<Done extends { readonly kind: string }> (
-  { deps: { clock }, views }: AdmissionContext, { timeoutMs, signal, onWait }: WaitOptions,
-  attempt: (view: ClusterView) => Promise<Done | Blocker>
+async function retryWhileBlocked<Done extends Begun | Ended> (
+  { deps: { clock }, views }: AdmissionContext, { timeoutMs, signal, onWait }: WaitOptions, attempt: Attempt<Done>,
+  isWorthWaiting = ({ reason }: Wait): boolean => reason !== 'EtcdPermissionDenied'
 ): Promise<Done | Blocker> {
   const reportWait = skipRepeats(onWait)
-  const mayPass = (result: Done | Blocker): result is Wait =>
-    result.kind === 'wait' && 'reason' in result && result.reason !== 'EtcdPermissionDenied'
-  return poll(async () => {
-    const view = await views.refresh()
-    const result = view === undefined ? describeOutage(views) : await attempt(view)
-    if (mayPass(result)) reportWait(result.detail)
-    return result
-  }, result => !mayPass(result), { clock, intervalMs: RETRY_INTERVAL_MS, timeoutMs, signal })
+  function isFinal (result: Begun | Ended | Blocker): boolean {
+    if (result.kind !== 'wait' || !isWorthWaiting(result)) return true
+    reportWait(result.detail)
+    return false
+  }
+  const options = { clock, intervalMs: RETRY_INTERVAL_MS, timeoutMs, signal }
+  return poll(async () => attempt(await views.refresh()), isFinal, options)
 }
 
 async function tryBegin (
-  context: AdmissionContext, request: MaintenanceRequest, view: ClusterView
+  context: AdmissionContext, request: MaintenanceRequest, handover: Handover, view: ClusterView | undefined
 ): Promise<Begun | Blocker> {
-  const { deps, policy, replicaId } = context
-  const member = view.members.find(({ id }) => id === request.memberId)
+  const { deps, policy, replicaId, views } = context
+  if (view === undefined) return describeOutage(views)
+  const member = findMemberById(view, request.memberId)
   if (member === undefined) return explainAbsence(view, request.memberId)
-  const verdict = decideMaintenance(view, member, request)
-  if (verdict.kind === 'wait' || verdict.kind === 'refuse') return verdict
-  if (verdict.kind === 'begin-at-once') return takeTurn(context, request, view, member)
+  const verdict = decideTurn(view, member, request)
+  if (verdict.kind === 'pass') return passInOwnTurn(context, verdict.turn)
+  if (verdict.kind !== 'begin') return verdict
 
   const holder: LockValue = {
     operation: 'maintenance',
@@ -111,62 +128,111 @@ async function tryBegin (
   const lock = acquired.value
   if (lock === undefined) return LOST_RACE
   try {
-    return await beginLocked(context, request, lock)
+    const result = await beginLocked(context, request, handover, lock)
+    if (result.kind === 'wait') await handover.moveBack(result)
+    return result
   } finally {
     await lock.release()
   }
 }
 
+/** Leaves an operator's turn as it is. A restart's turn gets new time. */
+async function passInOwnTurn ({ deps }: AdmissionContext, turn: StoredMaintenance): Promise<Begun | Wait> {
+  const begun = { kind: 'begun', maintenance: turn, isLeader: false } as const
+  if (turn.isRestart !== true) return { ...begun, leaseId: undefined }
+  const renewed = await renewMaintenance(deps.store, turn)
+  if (!renewed.ok) return failureToWait(renewed.failure)
+  return renewed.value ? { ...begun, leaseId: turn.leaseId } : LOST_RACE
+}
+
+/** Proves, and takes the turn. A leader first hands over, and then needs a second proof under its successor. */
 async function beginLocked (
-  context: AdmissionContext, request: MaintenanceRequest, lock: JoinLock
+  context: AdmissionContext, request: MaintenanceRequest, handover: Handover, lock: JoinLock
 ): Promise<Begun | Blocker> {
-  const { deps, views } = context
-  const findMember = ({ members }: ClusterView): ObservedMember | undefined =>
-    members.find(({ id }) => id === request.memberId)
+  const proof = await proveMayStop(context, request, lock)
+  if (proof.kind !== 'proven') return proof
+  const move = request.force === true ? 'settled' : await handover.moveAway(proof.view, proof.member)
+  if (move === 'moved') return beginLocked(context, request, handover, lock)
+  return move === 'settled' ? takeTurn(context, request, proof.view) : move
+}
+
+async function proveMayStop (
+  { deps, views }: AdmissionContext, request: MaintenanceRequest, lock: JoinLock
+): Promise<{ readonly kind: 'proven', readonly view: ClusterView, readonly member: ObservedMember } | Blocker> {
   // The first decision predates the lock.
   const view = await views.refresh()
   if (view === undefined) return describeOutage(views)
-  const member = findMember(view)
+  const member = findMemberById(view, request.memberId)
   if (member === undefined) return explainAbsence(view, request.memberId)
   if (!view.stale && view.lock?.createRevision !== lock.revision) return LOST_RACE
-  const rulesContext = { allowOutage: request.allowOutage, ownLockRevision: lock.revision }
-  const verdict = decideMaintenance(view, member, rulesContext)
-  if (verdict.kind === 'wait' || verdict.kind === 'refuse') return verdict
+  const verdict = decideTurn(view, member, request, lock.revision)
+  if (verdict.kind === 'pass') return LOST_RACE
+  if (verdict.kind !== 'begin') return verdict
+  if (request.force === true) return { kind: 'proven', view, member }
 
-  const proof = await proveBeforeStop(deps, { view, lock }, proven => keepsQuorumWithout(proven, member))
+  const proof = await proveBeforeStop(deps, { view, lock }, proven => checkMayStop(proven, member) === undefined)
   if (!proof.ok) return failureToWait(proof.failure)
-  const provenVerdict = decideMaintenance(proof.value, member, rulesContext)
-  if (provenVerdict.kind === 'wait' || provenVerdict.kind === 'refuse') return provenVerdict
-  return takeTurn(context, request, proof.value, member)
+  return checkMayStop(proof.value, member) ?? { kind: 'proven', view: proof.value, member }
 }
 
-/** Stores the turn, and then moves the leadership away. A repeated request keeps the first one's time and reason. */
+/** Stores the turn. An operator's repeated request keeps the first one's time and reason. */
 async function takeTurn (
-  { deps: { clock, membership, store } }: AdmissionContext, { memberId, user, reason }: MaintenanceRequest,
-  view: ClusterView, member: ObservedMember
+  context: AdmissionContext, { memberId, user, reason, isRestart }: MaintenanceRequest, view: ClusterView
 ): Promise<Begun | Wait> {
-  const first = view.maintenance ?? { user, reason, since: clock.date() }
-  const maintenance: Maintenance = { memberId, user: first.user, reason: first.reason, since: first.since }
-  const written = await writeMaintenance(store, view, maintenance)
+  const { clock, store } = context.deps
+  const first = view.maintenance?.isRestart === true ? undefined : view.maintenance
+  const maintenance: Maintenance = first === undefined
+    ? { memberId, user, reason, since: clock.date(), isRestart }
+    : { memberId, user, reason: first.reason, since: first.since, repeatedAt: clock.date() }
+  const written = await writeMaintenance(store, view, maintenance, findTurnTtlMs(context))
   if (!written.ok) return explainWriteFailure(written.failure)
-  if (!written.value) return LOST_RACE
+  if (written.value === false) return LOST_RACE
+  return { kind: 'begun', maintenance, leaseId: written.value.leaseId, isLeader: view.leader === memberId }
+}
 
-  if (view.leader !== member.id) return { kind: 'begun', maintenance, isLeader: false }
-  const transferee = chooseTransferee(readyVoters(view), member, view.replicas)
-  const moved = transferee && await membership.moveLeader(member, transferee.id, { timeoutMs: COMMAND_TIMEOUT_MS })
-  return { kind: 'begun', maintenance, isLeader: moved?.ok !== true }
+/**
+ * Waits until the member has caught up, and gives up its turn. Succeeds at once if the member has no turn.
+ * @param blindSinceMs when the caller began to wait for etcd, if it has, in milliseconds since the epoch
+ */
+export async function endMaintenance (
+  context: AdmissionContext, request: EndRequest, options: WaitOptions, blindSinceMs?: number
+): Promise<Ended | Blocker> {
+  const { deps: { clock, store }, views } = context
+  const startedAtMs = Date.parse(clock.date())
+  let start: EndStart = { blindSinceMs }
+  let mayHaveDeleted = false
+  return retryWhileBlocked<Ended>(context, options, async view => {
+    // A restart's turn is ended at boot, when the clock may be wrong, and only its own host repeats it.
+    const isBlind = view?.stale !== false && request.isRestart !== true
+    if (isBlind) start = { ...start, blindSinceMs: blindSinceMs ?? startedAtMs }
+    if (view === undefined) return describeOutage(views)
+    const verdict = decideEnd(view, request, start)
+    if (verdict.kind === 'no-turn') return { kind: 'ended', hadTurn: mayHaveDeleted }
+    if (verdict.kind !== 'end') return verdict
+    start = { modRevision: verdict.turn.modRevision }
+    const blocker = request.force ? undefined : await proveCaughtUp(context, ignoreMaintenance(view), request.memberId)
+    if (blocker !== undefined) return blocker
+    const deleted = await deleteMaintenance(store, verdict.turn)
+    if (deleted.ok) return deleted.value ? { kind: 'ended', hadTurn: true } : LOST_RACE
+    mayHaveDeleted ||= isOutcomeUnknown(deleted.failure)
+    return explainWriteFailure(deleted.failure)
+  })
 }
 
 /** A member that has just started responds before it has the entries that it missed, so it must apply a new one. */
 async function proveCaughtUp ({ deps }: AdmissionContext, view: ClusterView, id: MemberId): Promise<Wait | undefined> {
   function check (current: ClusterView): Wait | undefined {
-    const member = current.members.find(candidate => candidate.id === id)
+    const member = findMemberById(current, id)
     return member && checkCaughtUp(member)
   }
   const blocker = check(view)
   if (blocker !== undefined) return blocker
   const proof = await proveBeforeStop(deps, { view, lock: undefined }, proven => check(proven) === undefined)
   return proof.ok ? check(proof.value) : failureToWait(proof.failure)
+}
+
+function findMemberById ({ members }: ClusterView, id: MemberId): ObservedMember | undefined {
+  return members.find(member => member.id === id)
 }
 
 function explainAbsence (view: ClusterView, id: MemberId): Blocker {

@@ -10,14 +10,14 @@ import { COMMAND_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { LONG_TIMEOUT_FACTOR } from './confirm.ts'
 import type { AdmissionContext } from './context.ts'
 import { failureToWait, LOCK_LOST } from './failures.ts'
-import { proveRemoval } from './proof.ts'
+import { Handover } from './handover.ts'
+import { PROOF_TIMEOUT_MS, proveRemoval } from './proof.ts'
 import type { ProofState, ProvenRemoval } from './proof.ts'
 import { describeOutage } from './responses.ts'
 import { findOwner } from './rules/ownership.ts'
 import { chooseProposer } from './rules/proposer.ts'
-import { explainStaleView, formatMember, readyVoters } from './rules/quorum.ts'
+import { explainStaleView, formatMember } from './rules/quorum.ts'
 import { decideRemoval, listVotersToSync } from './rules/removal.ts'
-import { chooseTransferee } from './rules/transferee.ts'
 import { mustWait } from './rules/types.ts'
 import type { ClusterView, ObservedMember, Refusal, Wait } from './rules/types.ts'
 import { tryAcquireLock } from './state/join-lock.ts'
@@ -63,7 +63,7 @@ interface Removal {
   isRecorded: boolean
   lock: JoinLock | undefined
   readonly proofState: ProofState
-  hasAttemptedTransfer: boolean
+  readonly handover: Handover
   /** The voter for which MemberRemove has been called. */
   voter: ObservedMember | undefined
   /** What the responses to those calls have shown. */
@@ -90,7 +90,7 @@ export async function removeMember (
     isRecorded: false,
     lock: undefined,
     proofState: new Map(),
-    hasAttemptedTransfer: false,
+    handover: new Handover(context),
     voter: undefined,
     outcome: 'not-removed',
     votersToSync: []
@@ -100,6 +100,7 @@ export async function removeMember (
     if (blocker?.kind === 'wait' && removal.outcome === 'unknown') {
       return { ...blocker, detail: `cannot tell whether the member was removed: ${blocker.detail}`, mayBeRemoved: true }
     }
+    if (blocker?.kind === 'wait') await removal.handover.moveBack(blocker)
     if (blocker !== undefined) return blocker
 
     removal.lock?.confirmChange()
@@ -182,6 +183,8 @@ async function retryRemoval (
     if (blocker.kind === 'refuse' || blocker.reason === 'Alarm') return blocker
     if (clock.now() >= deadlineMs) return blocker
     reportWait(blocker.detail)
+    const hasFailedAfterMove = removal.outcome === 'not-removed' && removal.handover.movedForMs() >= PROOF_TIMEOUT_MS
+    if (hasFailedAfterMove) await removal.handover.moveBack(blocker)
     await clock.sleep(RETRY_INTERVAL_MS)
   }
 }
@@ -209,11 +212,9 @@ async function takeNextStep (
   const proof = await proveRemoval(context.deps, removal.proofState, { view, lock }, member)
   if (proof.kind === 'wait') return proof
   if (!lock.isActive()) return LOCK_LOST
-  if (view.leader === member.id && !removal.hasAttemptedTransfer) {
-    await transferLeadership(context, proof.view, member, lock)
-    removal.hasAttemptedTransfer = true
-    return undefined
-  }
+  // Removing the leader would also force an election, which blocks writes for 1 to 2 s.
+  const move = await removal.handover.moveAway(proof.view, member)
+  if (move !== 'settled') return move === 'moved' ? undefined : move
   removal.voter = member
   removal.votersToSync = listVotersToSync(view, member)
   return removeVoter(context, removal, proof, lock)
@@ -263,17 +264,6 @@ export async function tryLockForRemoval (
 ): Promise<EtcdResult<JoinLock | undefined>> {
   const holder = { node: member.name, peerAddress: primaryPeerUrl(member), memberId: member.id }
   return tryAcquireLock(deps, { ...holder, replica: replicaId, since: deps.clock.date() }, policy().lockTtlMs)
-}
-
-/**
- * Tries to move leadership to another voter. Removing the leader would force an election, which blocks writes for 1 to
- * 2 s.
- */
-async function transferLeadership (
-  { deps }: AdmissionContext, view: ClusterView, leader: ObservedMember, lock: JoinLock
-): Promise<void> {
-  const transferee = chooseTransferee(readyVoters(view), leader, view.replicas)
-  if (transferee !== undefined) await deps.membership.moveLeader(leader, transferee.id, lock.callOptions())
 }
 
 async function removeVoter (

@@ -13,6 +13,7 @@ import { startReconciler } from './reconciler.ts'
 import { cancelJoins, removeMember } from './removal.ts'
 import type { RemovalOptions } from './removal.ts'
 import type { Gatekeeper } from './responses.ts'
+import type { EndRequest } from './rules/maintenance.ts'
 import type { Policy } from './rules/policy.ts'
 import type { ClusterView, Pause, Refusal, ReplicaInfo, ReplicaReport, Wait } from './rules/types.ts'
 import { setPause } from './state/pause.ts'
@@ -45,8 +46,8 @@ export interface AdmissionService {
   ) => Promise<Wait | Refusal | undefined>
   /** Gives a member its turn to be down. */
   beginMaintenance: (request: MaintenanceRequest, options: WaitOptions) => Promise<Begun | Wait | Refusal>
-  /** Ends a member's turn once it has caught up, or at once with `force`. */
-  endMaintenance: (id: MemberId, force: boolean, options: WaitOptions) => Promise<Ended | Wait | Refusal>
+  /** Ends a member's turn once it has caught up. */
+  endMaintenance: (request: EndRequest, options: WaitOptions) => Promise<Ended | Wait | Refusal>
   /** Cancels the queued and unstarted joins of a revoked token. */
   cancelJoins: (tokenId: string) => Promise<boolean>
   /** Pauses admission on all replicas, or resumes it if `pause` is undefined. Returns undefined on success. */
@@ -94,7 +95,7 @@ export async function startAdmission (
       return removeMember(context, id, message, { ...options, timeoutMs })
     },
     beginMaintenance: async (request, options) => refreshAfter(beginMaintenance(context, request, options)),
-    endMaintenance: async (id, force, options) => refreshAfter(endMaintenance(context, id, force, options)),
+    endMaintenance: async (request, options) => refreshAfter(endMaintenance(context, request, options)),
     cancelJoins: async tokenId => cancelJoins(context, [tokenId]),
     setPause: async pause => refreshAfter(setPause(deps.store, pause)),
     publishReport: async report => registration.publishReport(report, views.latest()),

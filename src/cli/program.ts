@@ -11,13 +11,15 @@ import { flattenCommands } from './run.ts'
 type CommandLoaders = Readonly<Record<string, (args: readonly string[]) => Promise<Command>>>
 
 const MEMBER_COMMANDS: CommandLoaders = {
-  list: async () => (await import('./commands/member.ts')).listMembersCommand(),
-  remove: async () => (await import('./commands/member.ts')).removeCommand(),
-  sync: async () => (await import('./commands/sync.ts')).syncCommand(),
-  handover: async () => (await import('./commands/handover.ts')).handoverCommand(),
-  keep: async () => (await import('./commands/keep.ts')).keepCommand(),
-  recover: async () => (await import('./commands/recover.ts')).recoverCommand(),
-  unfence: async () => (await import('./commands/fence.ts')).unfenceCommand()
+  'list': async () => (await import('./commands/member.ts')).listMembersCommand(),
+  'remove': async () => (await import('./commands/member.ts')).removeCommand(),
+  'sync': async () => (await import('./commands/sync.ts')).syncCommand(),
+  'handover': async () => (await import('./commands/handover.ts')).handoverCommand(),
+  'keep': async () => (await import('./commands/keep.ts')).keepCommand(),
+  'recover': async () => (await import('./commands/recover.ts')).recoverCommand(),
+  'unfence': async () => (await import('./commands/fence.ts')).unfenceCommand(),
+  'take-turn': async () => (await import('./commands/turn.ts')).takeTurnCommand(),
+  'end-turn': async () => (await import('./commands/turn.ts')).endTurnCommand()
 }
 
 const COMMANDS: CommandLoaders = {
@@ -50,7 +52,7 @@ const COMMANDS: CommandLoaders = {
 }
 
 /** Only service units and shells run these, so the help does not list them. Each still has its own --help. */
-const INTERNAL_COMMANDS = ['guard', 'handover', 'recover', 'complete']
+const INTERNAL_COMMANDS = ['guard', 'handover', 'recover', 'take-turn', 'end-turn', 'complete']
 
 /** The headings in the help. Commands that are not listed here come last. */
 const HELP_GROUPS: Readonly<Record<string, readonly string[]>> = {

@@ -89,6 +89,8 @@ const backupInterval: OptionParser<number> = text => /^0[smh]?$/.test(text)
 const deadMemberTimeout: OptionParser<number> = text =>
   /^(off|0)$/.test(text) ? 0 : duration(10_000, 720 * HOUR_MS)(text)
 
+const turnTimeout: OptionParser<number> = text => /^(off|0[smh]?)$/.test(text) ? 0 : duration(1_000, 24 * HOUR_MS)(text)
+
 const metricsPort: OptionParser<string> = text => {
   if (text === METRICS_PORT_OFF) return text
   const port = Number(text)
@@ -133,7 +135,8 @@ const MEMBER_SETTINGS = {
   'etcd-metrics-port': { parse: metricsPort, fallback: METRICS_PORT_OFF },
   'required-access-flags': { parse: restrictions, fallback: undefined },
   'backup-interval': { parse: backupInterval, fallback: '0' },
-  'backup-keep': { parse: integer(1, 1_000), fallback: '4' }
+  'backup-keep': { parse: integer(1, 1_000), fallback: '4' },
+  'turn-timeout': durationSetting(DEFAULT_POLICY.turnTimeoutMs, turnTimeout)
 } as const satisfies Record<string, Definition>
 
 const DEFINITIONS = { ...ETCD_SETTINGS, ...LOCKKEEPER_SETTINGS, ...MEMBER_SETTINGS }
@@ -337,6 +340,7 @@ export function toPolicy (settings: Settings): Policy {
     lockTtlMs: readValue(settings, 'lock-ttl'),
     stallTimeoutMs: readValue(settings, 'stall-timeout'),
     catchUpTimeoutMs: readValue(settings, 'catch-up-timeout'),
+    turnTimeoutMs: readValue(settings, 'turn-timeout'),
     // These are not settings.
     maxQueueLength: DEFAULT_POLICY.maxQueueLength,
     queueTtlMs: DEFAULT_POLICY.queueTtlMs

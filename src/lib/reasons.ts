@@ -154,6 +154,12 @@ export const REASONS = {
     meaning: 'A cluster of one or two voters has no quorum while one of them is down.',
     remediation: 'Grow the cluster to three voters first, or accept the outage with `--yes` or `allowOutage`.'
   },
+  TurnNotOwned: {
+    status: 409,
+    title: 'The turn is not this request\'s to end',
+    meaning: 'The turn was taken or repeated after the request to end it had started, or it has another holder.',
+    remediation: 'Leave the turn to its holder, whom `lockkeeper status` names.'
+  },
   ServerOutdated: {
     status: 409,
     title: 'A server does not know of maintenance',
@@ -281,7 +287,7 @@ export const REASONS = {
   MaintenanceInProgress: {
     status: 503,
     title: 'It is another member\'s turn to be down',
-    meaning: 'Another member is in maintenance, or an installer is restarting one.',
+    meaning: 'Another member is in maintenance or is restarting, or another user has this member\'s turn.',
     retryAfter: 5,
     remediation: 'Wait. If that maintenance was forgotten, end it with the command in the error detail.'
   },

@@ -160,8 +160,8 @@ export const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
   }],
   'the maintenance of a pending member': [{
     file: 'src/admission/rules/maintenance.ts',
-    from: ' || isPending(member)',
-    to: ''
+    from: 'checkChangeInProgress(view, ownLockRevision) ?? checkMayStop',
+    to: 'checkMayStop'
   }, {
     // This rule would otherwise keep the learner from being promoted.
     file: 'src/admission/rules/quorum.ts',

@@ -317,10 +317,9 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
     joiners: [],
     timedFaults: [reboot('v3', 0, 6_000), maintenance('v2', 2_000, 500), maintenance('v3', 4_000, 500)]
   }),
-  'a maintenance that waits for an installer, an alarm and a defragmentation': () => ({
+  'a maintenance that waits for an alarm and a defragmentation': () => ({
     joiners: [],
     timedFaults: [
-      { kind: 'restart-lock', server: 's1', atMs: 300, durationMs: 2_000 },
       { kind: 'defrag', server: 's1', atMs: 500, durationMs: 6_000 },
       { kind: 'alarm', alarm: 'NOSPACE', atMs: 2_500, durationMs: 2_000 },
       maintenance('v3', 1_000, 500)

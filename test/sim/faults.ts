@@ -1,7 +1,5 @@
 /** Injects process, host and network faults into a run. Faults in individual RPCs are in endpoint.ts. */
 import type { Alarm, JoinRequest, Pause } from '../../src/admission/rules/types.ts'
-import { createLeasedKey } from '../../src/admission/state/lease.ts'
-import { RESTART_LOCK_KEY } from '../../src/admission/state/maintenance.ts'
 import { PAUSE_KEY } from '../../src/admission/state/pause.ts'
 import { awaitHealthyCluster, DefragError } from '../../src/cluster/defrag/guard.ts'
 import type { Run } from '../../src/cluster/defrag/guard.ts'
@@ -25,7 +23,7 @@ export const STANDBY_START_DELAY_MS = 6_000
 /** A fault that is injected at a fixed time. */
 export type TimedFault = { readonly atMs: number, readonly durationMs: number } & (
   | { readonly kind: 'crash-server' | 'stop-server' | 'freeze-server' | 'pause' | 'defrag', readonly server: string }
-  | { readonly kind: 'old-server' | 'restart-lock', readonly server: string }
+  | { readonly kind: 'old-server', readonly server: string }
   | { readonly kind: 'maintenance', readonly host: string } & MaintenancePlan
   | { readonly kind: 'kill-etcd' | 'freeze-joiner' | 'remove-member' | 'impersonate', readonly host: string }
   | { readonly kind: 'destroy' | 'claim' | 'block-peer-port' | 'stall', readonly host: string }
@@ -108,7 +106,6 @@ export function injectTimedFault (testbed: Testbed, fault: TimedFault): void {
     case 'defrag': if (server !== undefined) void defragment(testbed, server, durationMs); return
     case 'maintenance': if (joiner !== undefined) void maintain(testbed, joiner, fault); return
     case 'old-server': if (server !== undefined) downgrade(testbed, server, durationMs); return
-    case 'restart-lock': if (server !== undefined) void holdRestartLock(server, durationMs); return
     case 'add-voter': addVoterManually(testbed, etcd.ensureNode(fault.host), durationMs); return
     case 'add-standby': addStandby(testbed, etcd.ensureNode(fault.host), durationMs); return
     case 'add-unsafe-url': addUnsafeUrl(testbed, etcd.ensureNode(fault.host), durationMs); return
@@ -188,13 +185,6 @@ function downgrade ({ simulation }: Testbed, server: SimulatedServer, durationMs
   }
   restartAs('0.1.0')
   simulation.after(durationMs, () => { restartAs('') })
-}
-
-/** Holds an installer's restart lock in a server's process. No member is actually restarted. */
-async function holdRestartLock ({ deps, name }: SimulatedServer, durationMs: number): Promise<void> {
-  const created = await createLeasedKey(deps, RESTART_LOCK_KEY, name, 10_000)
-  await deps.clock.sleep(durationMs)
-  if (created.ok) await created.value?.release()
 }
 
 /** Runs `etcdctl member add` for a host that never starts. Later, the operator removes the member through a server. */

@@ -23,6 +23,7 @@ const END_TIMEOUT_MS = 20_000
 /** A server that has crashed or is frozen never responds. */
 const REQUEST_TIMEOUT_MS = 8_000
 const RETRY_INTERVAL_MS = 700
+const NO_HOLD = { timeoutMs: 0 }
 const REASON = { user: 'operator', reason: 'kernel update' }
 
 /** Takes one turn for a host's member. Never resolves, because a request that timed out may take the turn later. */
@@ -74,7 +75,7 @@ async function end (testbed: Testbed, joiner: SimulatedJoiner, id: MemberId, pla
     const force = plan.force === true || (isLost && simulation.nowMs > deadlineMs)
     if (force) checker.authorizeForcedEnd(id)
     const action = `end ${joiner.spec.host}${force ? ' --force' : ''}`
-    const kind = await send(testbed, action, async service => service.endMaintenance(id, force, { timeoutMs: 0 }))
+    const kind = await send(testbed, action, async service => service.endMaintenance({ memberId: id, force }, NO_HOLD))
     if (kind === 'ended') return
     await sleep(testbed, RETRY_INTERVAL_MS)
   }

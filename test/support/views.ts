@@ -110,7 +110,6 @@ export function view (members: readonly ObservedMember[], overrides: Partial<Clu
     queue: [],
     pause: undefined,
     maintenance: undefined,
-    restartingHost: undefined,
     rotation: [],
     records: new Map(learners.map(member => [member.id, createAdoptedRecord(member, '')])),
     replicas: [],
@@ -128,7 +127,13 @@ export function lockHeldFor (node: string, createRevision = 5n): NonNullable<Clu
 
 /** Returns the fields of a view in which it is the turn of `member` to be down. */
 export function inMaintenance ({ id }: ObservedMember, since = ''): Pick<ClusterView, 'maintenance'> {
-  return { maintenance: { memberId: id, user: 'ops@m1', reason: 'new disk', since, modRevision: 7n } }
+  return { maintenance: { memberId: id, user: 'ops@m1', reason: 'new disk', since, modRevision: 7n, leaseId: '0' } }
+}
+
+/** Returns the fields of a view in which a restart of `member` has the turn. */
+export function restarting ({ id }: ObservedMember, since = ''): Pick<ClusterView, 'maintenance'> {
+  const turn = { memberId: id, user: 'root@m1', reason: 'reboot', since, isRestart: true }
+  return { maintenance: { ...turn, modRevision: 7n, leaseId: '9' } }
 }
 
 /** Builds a join request without a token or secret. */

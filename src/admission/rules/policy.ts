@@ -17,6 +17,8 @@ export interface Policy {
   readonly deadMemberTimeoutMs: number
   /** Dead-member cleanup leaves at least this many voters, unless a joiner is waiting to take the place. */
   readonly minVoters: number
+  /** The lease of a restart's turn. 0 means that restarts under systemd take no turns. */
+  readonly turnTimeoutMs: number
   readonly maxMembers: number
   /** The CIDR ranges that a new member's peer URL must resolve to. An empty list allows any address. */
   readonly peerCidr: readonly string[]
@@ -33,6 +35,7 @@ export const DEFAULT_POLICY: Policy = {
   replaceAfterMs: 5 * 60_000,
   deadMemberTimeoutMs: 0,
   minVoters: 3,
+  turnTimeoutMs: 10 * 60_000,
   maxMembers: 7,
   peerCidr: [],
   maxQueueLength: 64,

@@ -107,11 +107,13 @@ export function missingVotersSuffix (view: ClusterView): string {
   return missing.length === 0 ? '' : `; ${missing.join(', ')}`
 }
 
-/** Names the member in maintenance, and the command that ends it. Returns undefined if there is none. */
+/** Names the member that has the turn, and any command that ends it. Returns undefined if there is none. */
 export function describeMaintenance (view: ClusterView): string | undefined {
   const member = view.members.find(candidate => isInMaintenance(view, candidate))
   if (member === undefined || view.maintenance === undefined) return undefined
-  return `${formatMember(member)} is in maintenance (${view.maintenance.reason}) until ` +
+  const { isRestart, reason, user } = view.maintenance
+  if (isRestart === true) return `${formatMember(member)} is restarting`
+  return `${formatMember(member)} is in maintenance (${reason}) until ${user} runs ` +
     `\`lockkeeper maintenance end ${hexId(member.id)}\``
 }
 
@@ -147,17 +149,16 @@ export function canRemoveSafely (view: ClusterView, voter: ObservedMember): bool
   return largestConnectedGroup(remaining).length >= newQuorum
 }
 
-/** Reports whether the other voters are ready, and connected well enough, to elect a leader while `stopped` is down. */
-export function keepsQuorumWithout (view: ClusterView, stopped: ObservedMember): boolean {
-  const others = readyVoters(view).filter(({ id }) => id !== stopped.id)
-  return largestConnectedGroup(others).length >= quorum(voters(view).length)
+/** Returns the voters that are ready, and connected well enough to elect a leader, while `stopped` are down. */
+export function listSurvivors (view: ClusterView, stopped: readonly ObservedMember[]): readonly ObservedMember[] {
+  return largestConnectedGroup(readyVoters(view).filter(voter => stopped.every(({ id }) => id !== voter.id)))
 }
 
 /**
  * Returns the largest group of members that can vote for the same candidate, including that candidate. A link whose
  * state is unknown counts, because some setups expose no metrics.
  */
-export function largestConnectedGroup (members: readonly ObservedMember[]): readonly ObservedMember[] {
+function largestConnectedGroup (members: readonly ObservedMember[]): readonly ObservedMember[] {
   const groups = members.map(candidate => members.filter(peer => !areDisconnected(candidate, peer)))
   return groups.reduce((largest, group) => group.length > largest.length ? group : largest, [])
 }

@@ -1,12 +1,11 @@
 /** Decides member removal requests from a cluster view, without side effects. */
 import { isPending } from '../../lib/etcd.ts'
+import { checkChangeInProgress } from './changes.ts'
 import {
-  canRemoveSafely, explainStaleView, formatJoiner, formatMember, missingVotersSuffix, pendingMembers, quorum,
-  readyVoters, voters
+  canRemoveSafely, explainStaleView, formatMember, missingVotersSuffix, quorum, readyVoters, voters
 } from './quorum.ts'
 import { mustWait, refuse } from './types.ts'
 import type { ClusterView, ObservedMember, Refusal, Wait } from './types.ts'
-import { checkLockedOperation } from './verdict.ts'
 
 export type RemovalVerdict =
   /** Remove the voter while holding the join lock. */
@@ -32,17 +31,7 @@ export function decideRemoval (view: ClusterView, member: ObservedMember, ownLoc
   if (quorumBlocker !== undefined) return quorumBlocker
   if (isPending(member)) return { kind: 'evict' }
   // Removing a voter now would invalidate the pending member's --initial-cluster and prevent it from starting.
-  const [pending] = pendingMembers(view)
-  if (pending !== undefined) {
-    const joiner = formatJoiner(view, pending)
-    return mustWait('JoinInProgress', `members join and leave one at a time, and ${joiner} is joining`)
-  }
-  if (view.lock !== undefined && view.lock.createRevision !== ownLockRevision) {
-    const { node } = view.lock.value
-    return checkLockedOperation(view) ??
-      mustWait('JoinInProgress', `members join and leave one at a time, and ${node} is joining or leaving`)
-  }
-  return { kind: 'remove' }
+  return checkChangeInProgress(view, ownLockRevision) ?? { kind: 'remove' }
 }
 
 /** Returns a wait unless the ready voters keep quorum without `voter`. */

@@ -246,11 +246,15 @@ export interface Maintenance {
   readonly memberId: MemberId
   readonly user: string
   readonly reason: string
-  /** An RFC 3339 timestamp, for display only. */
+  /** An RFC 3339 timestamp. */
   readonly since: string
+  /** When its holder last repeated the request for an operator's turn. */
+  readonly repeatedAt?: string | undefined
+  /** Set for a restart's turn, which ends by itself. Otherwise it is an operator's. */
+  readonly isRestart?: boolean | undefined
 }
 
-export type StoredMaintenance = Maintenance & Pick<KeyValue, 'modRevision'>
+export type StoredMaintenance = Maintenance & Pick<KeyValue, 'modRevision' | 'leaseId'>
 
 /** The history of one membership. Timestamps are RFC 3339; verdicts depend only on whether they are set. */
 export interface JoinRecord extends Owner {
@@ -382,8 +386,6 @@ export interface ClusterView {
   readonly pause: Pause | undefined
   /** Always for one of `members`. A stale view has none, so that a turn never hides or prolongs an outage. */
   readonly maintenance: StoredMaintenance | undefined
-  /** The host whose installer holds the restart lock. */
-  readonly restartingHost: string | undefined
   /** The members that take part in a rotation of the CAs. Any etcd client can forge these, so they only delay joins. */
   readonly rotation: readonly RotationProgress[]
   /** Oldest first. */
@@ -481,7 +483,7 @@ export type JoinerDescription = Pick<JoinRequest, 'node' | 'peerAddress' | 'remo
 export type RefusalReason =
   | 'BadPeerAddress' | 'AlreadyMember' | 'PeerURLInUse' | 'NameInUse'
   | 'ClusterFull' | 'TokenExhausted' | 'LastVoter' | 'BadRequest' | 'WrongNode'
-  | 'NotFound' | 'ServerOutdated' | 'OutageNotAccepted'
+  | 'NotFound' | 'ServerOutdated' | 'OutageNotAccepted' | 'TurnNotOwned'
 
 export interface Wait {
   readonly kind: 'wait'

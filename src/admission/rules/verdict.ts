@@ -11,6 +11,7 @@ import { formatDuration } from '../../lib/duration.ts'
 import { hexId, isPending, isStarted } from '../../lib/etcd.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import type { RetryableReason } from '../../lib/reasons.ts'
+import { checkChangeInProgress } from './changes.ts'
 import { adviseOnFullDatabase } from './database.ts'
 import { explainOtherService } from './diagnosis.ts'
 import { evaluateOwnership, findExternalLearner, findOwner, isExternalLearner, isTokenExhausted } from './ownership.ts'
@@ -85,7 +86,7 @@ function decideNewMember (view: ClusterView, request: JoinRequest, context: Verd
     checkPeerUrlAllowed(view, request, context.policy) ??
     checkAdmissionOpen(view) ??
     checkCanAddLearner(view) ??
-    checkChangeInProgress(view, context.ownLockRevision) ??
+    checkOtherJoin(view, context.ownLockRevision) ??
     checkReadyToGrow(view, context.policy) ??
     checkQueuePosition(context) ??
     { kind: 'admit' }
@@ -104,7 +105,7 @@ function decideExistingMember (
     checkAdmissionOpen(view) ??
     checkCanAddLearner(view) ??
     checkPendingDataLoss(request, existing) ??
-    checkChangeInProgress(view, context.ownLockRevision) ??
+    checkOtherJoin(view, context.ownLockRevision) ??
     checkReadyToReplace(view, existing) ??
     { kind: 'replace', remove: existing.member.id }
 }
@@ -120,7 +121,7 @@ function decideSuccessor (
     checkPeerUrlAllowed(view, request, policy) ??
     checkAdmissionOpen(view) ??
     checkCanAddLearner(view) ??
-    (predecessor.isLearner ? checkChangeInProgress(view) : undefined) ??
+    (predecessor.isLearner ? checkOtherJoin(view) : undefined) ??
     (limit?.kind === 'refuse' ? limit : awaitCleanup(view, request, predecessor, policy))
   // The member may only be restarting, so this joiner must not hold up the queue.
   return verdict.kind === 'wait' ? { ...verdict, isJoinerSpecific: true } : verdict
@@ -130,7 +131,7 @@ function decideSuccessor (
 export function admissionBlocker (view: ClusterView, policy: Policy): Wait | Refusal | undefined {
   return checkAdmissionOpen(view) ??
     checkCanAddLearner(view) ??
-    checkChangeInProgress(view) ??
+    checkOtherJoin(view) ??
     checkReadyToGrow(view, policy)
 }
 
@@ -383,33 +384,10 @@ function checkPendingDataLoss (
 }
 
 /** Allows only one membership change at a time. */
-function checkChangeInProgress (view: ClusterView, ownLockRevision?: bigint): Wait | undefined {
-  const [pending] = pendingMembers(view)
-  if (pending?.isLearner === false) {
-    return mustWait('JoinInProgress', `${formatMember(pending)} was added as a voter but has not started. ` +
-      `Start it, or run ${formatRemoveCommand(pending)}`)
-  }
-  if (pending !== undefined) {
-    // For an unstarted member, explainPending would reveal whether anything listens at its peer URL.
-    const status = isStarted(pending) ? explainPending(view, pending) : 'the member has not started'
-    const detail = `controllers join one at a time, and ${displayName(view, pending)} is joining`
-    return mustWait('JoinInProgress', status === undefined ? detail : `${detail} (${status})`)
-  }
-  if (view.lock !== undefined && view.lock.createRevision !== ownLockRevision) {
-    const { node } = view.lock.value
-    return checkLockedOperation(view) ??
-      mustWait('JoinInProgress', `controllers join one at a time, and ${node} is joining or leaving`)
-  }
-  return undefined
-}
-
-/** Returns a wait if the holder of the join lock is not changing the membership. */
-export function checkLockedOperation ({ lock }: ClusterView): Wait | undefined {
-  if (lock?.value.operation === 'maintenance') {
-    return mustWait('JoinInProgress', `${lock.value.node} holds the join lock to begin its maintenance`)
-  }
-  if (lock?.value.operation !== 'defrag') return undefined
-  return mustWait('Defragmenting', `\`lockkeeper defrag\` on ${lock.value.node} holds the join lock`)
+function checkOtherJoin (view: ClusterView, ownLockRevision?: bigint): Wait | undefined {
+  // For an unstarted member, explainPending would reveal whether anything listens at its peer URL.
+  return checkChangeInProgress(view, ownLockRevision,
+    learner => isStarted(learner) ? explainPending(view, learner) : 'the member has not started')
 }
 
 /** Delays replacing a voter until it is confirmed dead and can be removed without losing quorum. */

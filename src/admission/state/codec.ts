@@ -97,7 +97,7 @@ export const parsePause = createParser<Pause>({
 /** Parses the value of the maintenance key. */
 export const parseMaintenance = createParser<Maintenance>({
   required: { memberId: UINT64, user: STRING, reason: STRING, since: STRING },
-  optional: {}
+  optional: { repeatedAt: STRING, isRestart: BOOLEAN }
 })
 
 /** Parses a member's progress in a rotation of the CAs. */

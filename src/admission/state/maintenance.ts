@@ -1,33 +1,49 @@
-/** The keys that say whose turn it is to be down. */
+/** The key that says whose turn it is to be down. */
 import { ok } from '../../lib/etcd.ts'
 import type { Compare, EtcdResult, Store } from '../../lib/etcd.ts'
 import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { ClusterView, Maintenance, StoredMaintenance } from '../rules/types.ts'
 import { LOCK_KEY } from './join-lock.ts'
 
-/** Names the member in maintenance. It has no lease, because that member's host may be down for hours. */
+/** Only a restart's turn has a lease. An operator's has none, because that member's host may be down for hours. */
 export const MAINTENANCE_KEY = 'maintenance'
-/** Held by an installer while it restarts its member. Every released installer takes turns by this key. */
-export const RESTART_LOCK_KEY = 'restart-lock'
 
 const CALL_OPTIONS = { timeoutMs: COMMAND_TIMEOUT_MS }
 
 /**
- * Stores a turn, provided that the join lock, the restart lock and the turn are still as `view` shows them.
- * @returns false if one of them has changed
+ * Stores a turn, provided that the join lock and the turn are still as `view` shows them.
+ * @param ttlMs the lease of a restart's turn
+ * @returns the ID of any lease, or false if one of the keys has changed
  */
 export async function writeMaintenance (
-  store: Store, view: ClusterView, maintenance: Maintenance
-): Promise<EtcdResult<boolean>> {
+  store: Store, view: ClusterView, maintenance: Maintenance, ttlMs: number
+): Promise<EtcdResult<{ readonly leaseId: string | undefined } | false>> {
+  const granted = maintenance.isRestart === true ? await store.leaseGrant(ttlMs, CALL_OPTIONS) : ok(undefined)
+  if (!granted.ok) return granted
+  const leaseId = granted.value
   // The key of a former member, or a malformed one, is replaced. No server may be running to delete it.
   const previous = view.maintenance ?? view.obsoleteKeys.find(({ key }) => key === MAINTENANCE_KEY)
   const compare: Compare[] = [
     { key: MAINTENANCE_KEY, modRevision: previous?.modRevision ?? 0n },
-    { key: LOCK_KEY, createRevision: view.lock?.createRevision ?? 0n },
-    { key: RESTART_LOCK_KEY, createRevision: 0n }
+    { key: LOCK_KEY, createRevision: view.lock?.createRevision ?? 0n }
   ]
-  const put = { op: 'put', key: MAINTENANCE_KEY, value: JSON.stringify(maintenance) } as const
+  const put = { op: 'put', key: MAINTENANCE_KEY, value: JSON.stringify(maintenance), leaseId } as const
   const written = await store.txn({ compare, success: [put] }, CALL_OPTIONS)
+  return written.ok ? ok(written.value.succeeded && { leaseId }) : written
+}
+
+/**
+ * Starts the lease of a restart's turn again, and gives the key a new revision, so that no earlier `end` deletes it.
+ * @returns false if the turn has changed since it was read
+ */
+export async function renewMaintenance (
+  store: Store, { modRevision, leaseId, ...maintenance }: StoredMaintenance
+): Promise<EtcdResult<boolean>> {
+  const renewed = await store.leaseKeepAlive(leaseId, CALL_OPTIONS)
+  if (!renewed.ok) return renewed
+  const key = MAINTENANCE_KEY
+  const put = { op: 'put', key, value: JSON.stringify(maintenance), leaseId } as const
+  const written = await store.txn({ compare: [{ key, modRevision }], success: [put] }, CALL_OPTIONS)
   return written.ok ? ok(written.value.succeeded) : written
 }
 

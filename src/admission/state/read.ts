@@ -12,7 +12,7 @@ import {
   BLOCKED_PREFIX, decodeBlockedJoiner, MAX_BLOCKED_JOINERS, REPLACEMENTS_PREFIX, SUCCESSORS_PREFIX
 } from './joiner-reports.ts'
 import { isUnleased } from './lease.ts'
-import { MAINTENANCE_KEY, RESTART_LOCK_KEY } from './maintenance.ts'
+import { MAINTENANCE_KEY } from './maintenance.ts'
 import { DEFAULT_REASON, PAUSE_KEY } from './pause.ts'
 import { decodeQueueEntry, QUEUE_PREFIX } from './queue.ts'
 import { decodeJoinRecord, mergeRecords, RECORDS_PREFIX, sortByModRevision } from './records.ts'
@@ -24,11 +24,10 @@ import { decodeSettings, resolveRecord, SETTINGS_READS } from './stored-settings
 type StoredState = Pick<
   ClusterView,
   | 'lock' | 'pendingOwner' | 'queue' | 'blockedJoiners' | 'replacements' | 'cleanups' | 'successors' | 'pause'
-  | 'maintenance' | 'restartingHost' | 'rotation' | 'replicas' | 'settings' | 'settingsSource' | 'records'
-  | 'obsoleteKeys'
+  | 'maintenance' | 'rotation' | 'replicas' | 'settings' | 'settingsSource' | 'records' | 'obsoleteKeys'
 >
 
-/** Apart from the two locks, the keys under these prefixes are the ones that must expire with a lease. */
+/** Apart from the join lock and a restart's turn, the keys under these prefixes must expire with a lease. */
 const LEASED_PREFIXES = [
   QUEUE_PREFIX, BLOCKED_PREFIX, REPLACEMENTS_PREFIX, CLEANUPS_PREFIX, SUCCESSORS_PREFIX, REPLICAS_PREFIX
 ]
@@ -49,7 +48,6 @@ export function buildStateReads (lastRevision: bigint): ReadOp[] {
     { op: 'range', prefix: SUCCESSORS_PREFIX },
     { op: 'get', key: PAUSE_KEY },
     { op: 'get', key: MAINTENANCE_KEY },
-    { op: 'get', key: RESTART_LOCK_KEY },
     { op: 'range', prefix: ROTATION_PREFIX },
     { op: 'range', prefix: REPLICAS_PREFIX },
     ...SETTINGS_READS,
@@ -66,8 +64,7 @@ export function decodeState (
 ): StoredState {
   const [
     lock = [], pendingOwner = [], queue = [], blocked = [], replacements = [], cleanups = [], successors = [],
-    pause = [], turn = [], restartLock = [], rotation = [], replicas = [], settings = [], settingsOrigin = [],
-    records = []
+    pause = [], turn = [], rotation = [], replicas = [], settings = [], settingsOrigin = [], records = []
   ] = reads.map(pairs => pairs.filter(pair => !lacksLease(pair)))
   const [lockValue = MALFORMED_LOCK] = decode(lock, ({ value }) => parseLockValue(value))
   const [pauseValue = MALFORMED_PAUSE] = decode(pause, ({ value }) => parsePause(value))
@@ -84,7 +81,6 @@ export function decodeState (
     successors: decode(successors, ({ value }) => parseSuccessor(value)?.memberId),
     pause: pause[0] && pauseValue,
     maintenance,
-    restartingHost: restartLock[0]?.value,
     rotation: decode(rotation, decodeProgress).filter(({ memberId }) => members.some(({ id }) => id === memberId)),
     replicas: decode(replicas, ({ value }) => parseReplica(value)),
     ...resolveRecord(settingsRecord, cached.settings),
@@ -99,15 +95,16 @@ export function createEmptyState (): StoredState {
   return decodeState(reply, [], { records: new Map(), settings: undefined }, () => [])
 }
 
-function decodeMaintenance ({ value, modRevision }: KeyValue): StoredMaintenance | undefined {
+function decodeMaintenance ({ value, modRevision, leaseId }: KeyValue): StoredMaintenance | undefined {
   const maintenance = parseMaintenance(value)
-  return maintenance && { ...maintenance, modRevision }
+  return maintenance && { ...maintenance, modRevision, leaseId }
 }
 
 function lacksLease (pair: KeyValue): boolean {
-  const { key } = pair
-  const isLock = key === LOCK_KEY || key === RESTART_LOCK_KEY
-  return isUnleased(pair) && (isLock || LEASED_PREFIXES.some(prefix => key.startsWith(prefix)))
+  const { key, value } = pair
+  if (!isUnleased(pair)) return false
+  if (key === MAINTENANCE_KEY) return parseMaintenance(value)?.isRestart === true
+  return key === LOCK_KEY || LEASED_PREFIXES.some(prefix => key.startsWith(prefix))
 }
 
 /** Returns the lease of the server that registered last, from the reply to `buildStateReads`. */

@@ -7,7 +7,9 @@ import type { ClusterView } from '../../admission/rules/types.ts'
 import { formatExpiry, formatSeconds } from '../../lib/duration.ts'
 import { hexId } from '../../lib/etcd.ts'
 import { formatSize } from '../../lib/size.ts'
-import type { AdmissionStatus, JoinHistoryEntry, MembershipStatus, MemberSummary } from '../schemas/schemas.ts'
+import type {
+  AdmissionStatus, JoinHistoryEntry, MaintenanceStatus, MembershipStatus, MemberSummary
+} from '../schemas/schemas.ts'
 import { formatReplacementTime } from '../status/countdowns.ts'
 import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
@@ -82,6 +84,10 @@ const HEALTH_LABELS = {
   unstarted: 'not started'
 } as const
 
+function renderTurn (turn: MaintenanceStatus): string {
+  return html`<p>${turn.restart ? 'restarting' : 'in maintenance'} !${renderText(formatMaintenance(turn))}</p>`
+}
+
 function renderMembers (view: ClusterView, { members }: MembershipStatus): string {
   // etcd lists members by ID, which is arbitrary.
   const sorted = members.toSorted((a, b) => a.name < b.name ? -1 : 1)
@@ -101,7 +107,7 @@ function renderMembers (view: ClusterView, { members }: MembershipStatus): strin
   <div>
     <h3>!${renderText(member.name)}</h3>
     <p>${role}, ${HEALTH_LABELS[health]}${percent === undefined ? '' : `, ${percent}% caught up`}</p>
-    !${maintenance === undefined ? '' : html`<p>in maintenance !${renderText(formatMaintenance(maintenance))}</p>`}
+    !${maintenance === undefined ? '' : renderTurn(maintenance)}
     <p class="details">${details.filter(detail => detail !== '').join(' · ')}</p>
     !${expiresAt === null ? '' : html`<p class="details">certificate expires ${formatExpiry(expiresAt)}</p>`}
     <p class="details" title="member ID and peer URL">${member.id}<br>!${renderText(member.peerURLs.join(', '))}</p>

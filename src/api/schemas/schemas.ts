@@ -268,10 +268,12 @@ export const EndMaintenanceQuery = Type.Object({
   force: optional(stringEnum(['true'], { description: 'Ends the maintenance although the member is down or behind' }))
 })
 
-export const MaintenanceStatus = Type.Object({ user: Text, reason: Text, since: Timestamp }, {
-  title: 'Maintenance',
-  description: 'A member\'s turn to be down'
-})
+export const MaintenanceStatus = Type.Object({
+  user: Text,
+  reason: Text,
+  since: Timestamp,
+  restart: Type.Boolean({ description: 'Whether a restart or a reboot has taken the turn, which then ends by itself' })
+}, { title: 'Maintenance', description: 'A member\'s turn to be down' })
 export type MaintenanceStatus = Static<typeof MaintenanceStatus>
 
 export const MemberSummary = Type.Object({
@@ -409,6 +411,7 @@ export const AdmissionStatus = Type.Object({
     replaceAfterMs: Type.Number(),
     deadMemberTimeoutMs: Type.Number({ description: '0 if dead-member cleanup is disabled' }),
     minVoters: Unsigned,
+    turnTimeoutMs: Type.Number({ description: '0 if restarts and reboots take no turns' }),
     maxMembers: Unsigned,
     peerCidr: readonlyArray(Text, { description: 'The address ranges allowed to join. If empty, all are allowed' }),
     maxQueueLength: Unsigned,

@@ -11,20 +11,20 @@ import type { Finding } from './findings.ts'
 const OVERDUE_AFTER_MS = 3_600_000
 
 /** Returns the public fields of a turn. */
-export function reportMaintenance ({ user, reason, since }: Maintenance): MaintenanceStatus {
-  return { user, reason, since }
+export function reportMaintenance ({ user, reason, since, isRestart = false }: Maintenance): MaintenanceStatus {
+  return { user, reason, since, restart: isRestart }
 }
 
-/** Formats a turn to follow the words "in maintenance". */
-export function formatMaintenance ({ user, reason, since }: MaintenanceStatus): string {
+/** Formats a turn to follow the words "in maintenance" or "restarting". */
+export function formatMaintenance ({ user, reason, since }: Omit<MaintenanceStatus, 'restart'>): string {
   return `since ${since.replace(/\.\d+Z$/, 'Z')}, by ${user}: ${reason}`
 }
 
-/** Reports the member in maintenance. That takes the place of any finding that it is down. */
+/** Reports the member in maintenance. That takes the place of any finding that it is down. A restart is routine. */
 export function diagnoseMaintenance (view: ClusterView, nowMs: number): Finding[] {
   const { maintenance } = view
   const member = view.members.find(candidate => isInMaintenance(view, candidate))
-  if (maintenance === undefined || member === undefined) return []
+  if (maintenance === undefined || member === undefined || maintenance.isRestart === true) return []
   const label = formatMember(member)
   const endCommand = `\`lockkeeper maintenance end ${hexId(member.id)}\``
   const remediation = member.ready

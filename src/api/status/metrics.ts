@@ -226,13 +226,13 @@ export function registerClusterMetrics (registry: Registry, views: Pick<ViewSour
   register('lockkeeper_etcd_alarm', '1 if the etcd alarm is active, otherwise 0', ['alarm'], (metric, view) => {
     for (const alarm of ALARMS) metric.set({ alarm }, view.alarms.includes(alarm) ? 1 : 0)
   })
-  register('lockkeeper_members_in_maintenance', 'The part of `lockkeeper_members` that is in maintenance, if any',
+  register('lockkeeper_members_in_maintenance', 'The part of `lockkeeper_members` that is in maintenance or restarting',
     ['role', 'health'], (metric, view) => {
       for (const { role, health, maintenance } of reportMembers(view).members) {
         if (maintenance !== undefined) metric.set({ role, health }, 1)
       }
     })
-  register('lockkeeper_maintenance_start_timestamp_seconds', 'Time the current maintenance began, if there is one',
+  register('lockkeeper_maintenance_start_timestamp_seconds', 'Time an operator began the current maintenance, if any',
     ['member', 'user', 'reason'], fillFromMaintenance)
   register('lockkeeper_server_info', 'Always 1, for each running server and its version of Lockkeeper',
     ['address', 'host', 'version'], (metric, { replicas }) => {
@@ -243,7 +243,7 @@ export function registerClusterMetrics (registry: Registry, views: Pick<ViewSour
 
 function fillFromMaintenance (metric: Gauge, view: ClusterView): void {
   const member = view.members.find(candidate => isInMaintenance(view, candidate))
-  if (member === undefined || view.maintenance === undefined) return
+  if (member === undefined || view.maintenance === undefined || view.maintenance.isRestart === true) return
   const { user, reason, since } = view.maintenance
   metric.set({ member: displayName(view, member), user, reason }, toUnixSeconds(since))
 }

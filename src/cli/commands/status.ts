@@ -184,7 +184,9 @@ function formatStatus ({ admission, ...membership }: StatusReport): string {
   const lines = [formatFailureTolerance(membership), '', formatMemberTable(membership.members)]
   if (protection !== undefined) lines.push(formatProtection(protection))
   for (const { name, maintenance } of membership.members) {
-    if (maintenance !== undefined) lines.push(`In maintenance: ${name}, ${formatMaintenance(maintenance)}`)
+    if (maintenance === undefined) continue
+    const label = maintenance.restart ? `Turn: ${name} is restarting` : `In maintenance: ${name}`
+    lines.push(`${label}, ${formatMaintenance(maintenance)}`)
   }
   if (lock !== null) {
     lines.push(`Joining: ${lock.node} (${lock.peerAddress})${lock.message === null ? '' : `; ${lock.message}`}`)

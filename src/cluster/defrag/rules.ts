@@ -1,11 +1,10 @@
 /** Decides when a member may be defragmented, without side effects. */
+import { checkChangeInProgress, checkJoinLock } from '../../admission/rules/changes.ts'
 import {
-  areDisconnected, explainStaleView, formatJoiner, formatMember, missingVoters, missingVotersSuffix, pendingMembers,
-  voters
+  areDisconnected, explainStaleView, formatMember, missingVoters, missingVotersSuffix, pendingMembers, voters
 } from '../../admission/rules/quorum.ts'
 import { mustWait } from '../../admission/rules/types.ts'
 import type { ClusterView, Wait } from '../../admission/rules/types.ts'
-import { checkLockedOperation } from '../../admission/rules/verdict.ts'
 
 /**
  * Returns the join, removal or defragmentation that must finish before the caller may take the join lock, if any.
@@ -14,17 +13,17 @@ import { checkLockedOperation } from '../../admission/rules/verdict.ts'
  * holds the lock all that time, so waiting for it would deadlock.
  */
 export function findCompetingOperation (view: ClusterView): Wait | undefined {
-  const defrag = checkLockedOperation(view)
-  if (defrag !== undefined) return defrag
-  const learner = pendingMembers(view).find(({ isLearner }) => isLearner)
-  if (learner === undefined) {
-    return view.lock && mustWait('JoinInProgress', `${view.lock.value.node} is joining or leaving`)
-  }
-  if (view.alarms.includes('NOSPACE')) return undefined
-  return mustWait('JoinInProgress', `${formatJoiner(view, learner)} is joining`)
+  const [pending] = pendingMembers(view)
+  if (pending === undefined || view.lock?.value.operation !== undefined) return checkJoinLock(view)
+  // A voter that has not started is reported as missing.
+  if (!pending.isLearner) return checkJoinLock(view)
+  return view.alarms.includes('NOSPACE') ? undefined : checkChangeInProgress(view)
 }
 
-/** Returns the reason that no voter can safely be taken offline, or undefined if all voters are healthy. */
+/**
+ * Returns the reason that no voter can safely be taken offline, or undefined if all voters are healthy. That is more
+ * than `checkMayStop` requires, because a defragmentation can always wait.
+ */
 export function findDegradation (view: ClusterView): Wait | undefined {
   if (view.alarms.includes('CORRUPT')) return mustWait('Alarm', 'etcd has an active CORRUPT alarm')
   if (view.stale) return explainStaleView(view)

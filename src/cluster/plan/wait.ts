@@ -30,7 +30,12 @@ export async function waitUntil<Value extends object> (
   let last = await retryUntilOk(attempt, { ...EARLY_POLLING, signal })
   if (!last.ok && !signal.aborted) last = await retryUntilOk(attempt, { intervalMs: POLL_INTERVAL_MS, signal })
   if (last.ok) return last
+  throw toAbortError(signal, last.message)
+}
+
+/** Returns the error for a wait that the context's signal has ended. */
+export function toAbortError (signal: AbortSignal, lastStatus: string): LockkeeperError {
   const cause: unknown = signal.reason
   const code = cause instanceof LockkeeperError ? cause.code : 'Timeout'
-  throw new LockkeeperError(errorMessage(cause), { code, cause, evidence: [`Last status: ${last.message}`] })
+  return new LockkeeperError(errorMessage(cause), { code, cause, evidence: [`Last status: ${lastStatus}`] })
 }

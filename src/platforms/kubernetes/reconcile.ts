@@ -4,7 +4,7 @@ import type { AdmissionDeps } from '../../admission/ports.ts'
 import { proveBeforeStop } from '../../admission/proof.ts'
 import { removeMember } from '../../admission/removal.ts'
 import { DEFAULT_POLICY } from '../../admission/rules/policy.ts'
-import { lacksQuorum, largestConnectedGroup, readyVoters, voters } from '../../admission/rules/quorum.ts'
+import { lacksQuorum, listSurvivors, readyVoters, voters } from '../../admission/rules/quorum.ts'
 import { updateSettings } from '../../admission/state/stored-settings.ts'
 import { startViewCache } from '../../admission/view.ts'
 import { createEtcdTokenStore } from '../../api/tokens/etcd-store.ts'
@@ -117,8 +117,8 @@ export async function proveVoters (deps: AdmissionDeps, pod: PodContext['pod']):
   const proven = proof.ok ? readyVoters(proof.value) : []
   const podNameOf = (voter: Member): string => toPodName(pod, primaryPeerUrl(voter))
   const own = proven.filter(voter => podNameOf(voter) === pod.name)
-  const others = proven.filter(voter => !own.includes(voter))
-  const upIds = [...own, ...largestConnectedGroup(others)].map(({ id }) => id)
+  const survivors = proof.ok ? listSurvivors(proof.value, own) : []
+  const upIds = [...own, ...survivors].map(({ id }) => id)
   return voters(view).map(voter => ({ name: podNameOf(voter), isUp: upIds.includes(voter.id) }))
 }
 

@@ -1,4 +1,3 @@
-import { hostname } from 'node:os'
 import type { Restarter } from '../../cluster/plan/restarter.ts'
 import { isLocked } from '../../lib/directory-lock.ts'
 import { handOverLeadership } from '../../member/etcd/handover.ts'
@@ -14,11 +13,10 @@ export function processRestarter ({ memberDir, remedies }: Platform, node: strin
   return {
     needsSystemd: false,
     lockDir: nodeDir,
-    // The host may have several members.
-    guard: loadOptions => guardRestart(loadOptions, `${node} on ${hostname()}`),
+    guard: guardRestart,
     async restart ({ onEvent, signal }) {
       if (!await isLocked(nodeDir, RUN_LOCK)) {
-        onEvent({ kind: 'progress', message: `stop the member now. Then ${remedies.start}` })
+        onEvent({ kind: 'progress', message: `${node} must restart, so stop the member now. Then ${remedies.start}` })
         return
       }
       await handOverLeadership(memberDir, event => { if (event.kind === 'warning') onEvent(event) })

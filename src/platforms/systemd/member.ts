@@ -57,6 +57,7 @@ import type { ProgramPlan } from './steps/program.ts'
 import { planService } from './steps/service.ts'
 import type { ServicePlan } from './steps/service.ts'
 import { ensureToken } from './steps/token.ts'
+import { planTurnUnit } from './steps/turn-unit.ts'
 import { ensureUser } from './steps/user.ts'
 import { planMemberVerification } from './steps/verify-member.ts'
 import { planServerRemoval } from './uninstall.ts'
@@ -170,8 +171,7 @@ async function planSteps (
   if (!willStart && established !== undefined && existing.stored !== undefined) {
     warnIfUnregistered(established, existing.stored, SYSTEMD_REMEDIES, context.onEvent)
   }
-  const mismatch = established && describeSchemeMismatch(established.peerUrl, extraFlags)
-  if (mismatch !== undefined) context.onEvent({ kind: 'warning', code: 'MoveUnverified', message: mismatch })
+  if (established !== undefined) warnOfSchemeMismatch(established, extraFlags, context)
 
   const steps = [
     ...service.stop,
@@ -185,7 +185,8 @@ async function planSteps (
     ...sync.configure,
     // If this run is interrupted, `uninstall` removes the token only together with a unit.
     ...await ensureToken(willStart ? token : undefined),
-    ...withMoveAside(service, host, request)
+    ...withMoveAside(service, host, request),
+    ...await planTurnUnit({ service: SERVICES.member.name, searchPath: program.searchPath })
   ]
   // A new member shows that it stays up while its server does, unless the steps in between end the rollback.
   const canOverlap = willStart && existing.stored === undefined && bootstrap.publish === undefined
@@ -215,6 +216,11 @@ async function planSteps (
     restartGuard: affectsQuorum ? guardRestart(async () => loadMemberEtcdOptions(host)) : undefined,
     summarize: async () => summarize(host, bootstrap, isWaitingForPeers())
   }
+}
+
+function warnOfSchemeMismatch ({ peerUrl }: ActiveMember, extraFlags: ExtraFlags, { onEvent }: PlanContext): void {
+  const message = describeSchemeMismatch(peerUrl, extraFlags)
+  if (message !== undefined) onEvent({ kind: 'warning', code: 'MoveUnverified', message })
 }
 
 /** Returns the steps that configure etcd.service and replace its member, in an order that is safe to interrupt. */

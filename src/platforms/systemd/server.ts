@@ -56,6 +56,7 @@ import type { ProgramPlan } from './steps/program.ts'
 import { recordLocalAccessFlags } from './steps/record-flags.ts'
 import { planService } from './steps/service.ts'
 import type { ServicePlan, ServiceSpec } from './steps/service.ts'
+import { planTurnUnit } from './steps/turn-unit.ts'
 import { verifyServerStep } from './steps/verify-server.ts'
 import { readServiceState } from './systemctl.ts'
 import { configPath, SERVICE_MEMBER_DIR, SERVICE_USER, SERVICES } from './units.ts'
@@ -296,7 +297,8 @@ async function planAttachedService (request: ServerRequest, expected: ExpectedCh
     ...program.steps,
     ...await ensureDataDir('server', dataDir, 'root'),
     ...await ensurePrivate(dataDir),
-    ...service.configure
+    ...service.configure,
+    ...await planTurnUnit({ service: isK0s ? K0S_SERVICE : undefined, searchPath: program.searchPath })
   ]
   return { dataDir, program, pkiDir, prepare, start: service.start }
 }

@@ -36,6 +36,7 @@ import { checkK0sUsable, planK0sJoinApi } from './steps/k0s.ts'
 import { planGuardRemoval, planMarkerRemoval } from './steps/k0s-guard.ts'
 import { planProgramRemoval } from './steps/program.ts'
 import { ensureStopped, reloadStep } from './steps/service.ts'
+import { planTurnUnitRemoval } from './steps/turn-unit.ts'
 import { enablementLinkPath, readServiceState, unitFilePath } from './systemctl.ts'
 import {
   checksumPath, configPath, dropInPath, isInstalled, SERVICE_MEMBER_DIR, SERVICES, TOKEN_FILE, UNIT_TEXTS
@@ -140,7 +141,7 @@ export async function planMemberUninstall (force: boolean, timeoutMs: number, wi
   const eraseKeys = applyStep('erase the keys, if the member has left and they are not the last copy', async () => {
     outcomes.push(...await eraseKeysAfterLeaving(memberDir, [SERVICES.server.dataDir]))
   })
-  const onceDisabled = [eraseKeys, ...await ensureAbsent(TOKEN_FILE)]
+  const onceDisabled = [eraseKeys, ...await ensureAbsent(TOKEN_FILE), ...await planTurnUnitRemoval()]
   if (isProgramUnused) onceDisabled.push(...await planProgramRemoval())
   steps.push(...await planUnitRemoval('member', [], onceDisabled), reloadStep())
   return { steps, summarize: async () => outcomes.join(' ') }
@@ -203,7 +204,8 @@ export function adviseAfterFailedLeave (reason: ReasonCode): string {
  * @param whileStopped see {@link planUnitRemoval}
  */
 export async function planServerRemoval (whileStopped: readonly Step[] = []): Promise<Step[]> {
-  const onceDisabled = await isInstalled('member') ? [] : await planProgramRemoval()
+  const hasMember = await isInstalled('member')
+  const onceDisabled = hasMember ? [] : [...await planTurnUnitRemoval(), ...await planProgramRemoval()]
   const steps = await planUnitRemoval('server', [...whileStopped, ...await planGuardRemoval()], onceDisabled)
   return [...steps, reloadStep()]
 }

@@ -1,12 +1,13 @@
 import t from 'tap'
 import type { Test } from 'tap'
-import { MAINTENANCE_KEY, RESTART_LOCK_KEY } from '../../../src/admission/state/maintenance.ts'
+import type { EndRequest } from '../../../src/admission/rules/maintenance.ts'
+import { MAINTENANCE_KEY } from '../../../src/admission/state/maintenance.ts'
 import { reportJoins } from '../../../src/api/status/report.ts'
-import type { MemberId, Op, Txn } from '../../../src/lib/etcd.ts'
+import type { KeyValue, MemberId, Op, Txn } from '../../../src/lib/etcd.ts'
 import { findLock, listKeys, setUp } from '../../support/admission.ts'
 import type { AdmissionFixture } from '../../support/admission.ts'
 import { createFakeCluster } from '../../support/fake-cluster.ts'
-import { fakeMemberId, voter } from '../../support/views.ts'
+import { fakeMemberId, policy, voter } from '../../support/views.ts'
 
 const [m1, m2, m3] = ['m1', 'm2', 'm3'].map(fakeMemberId) as [MemberId, MemberId, MemberId]
 const TIMEOUT = { timeoutMs: 10_000 }
@@ -26,6 +27,19 @@ async function begin (fixture: AdmissionFixture, memberId: MemberId, reason = 'n
   return settle(fixture, fixture.beginMaintenance({ memberId, user: 'ops', reason, allowOutage: false }, TIMEOUT))
 }
 
+async function end (fixture: AdmissionFixture, memberId: MemberId, request: Partial<EndRequest> = {}): Promise<object> {
+  return settle(fixture, fixture.endMaintenance({ memberId, force: false, ...request }, TIMEOUT))
+}
+
+async function restart (fixture: AdmissionFixture, memberId: MemberId): Promise<object> {
+  const request = { memberId, user: 'root', reason: 'reboot', allowOutage: false, isRestart: true }
+  return settle(fixture, fixture.beginMaintenance(request, TIMEOUT))
+}
+
+function readTurn ({ cluster }: AdmissionFixture): KeyValue | undefined {
+  return listKeys(cluster, MAINTENANCE_KEY)[0]
+}
+
 async function write ({ cluster }: AdmissionFixture, op: Op): Promise<void> {
   await cluster.store.txn({ compare: [], success: [op] }, TIMEOUT)
 }
@@ -41,15 +55,17 @@ t.test('of three that ask at once, one gets the turn, and the next gets it once 
   })))
   t.match(results, [{ kind: 'begun' }, { reason: 'MaintenanceInProgress' }, { reason: 'MaintenanceInProgress' }])
   t.equal(findLock(fixture.cluster), undefined, 'the join lock is free again')
-  t.match(await settle(fixture, fixture.endMaintenance(m2, true, TIMEOUT)), { kind: 'ended' })
+  t.match(await end(fixture, m2, { force: true }), { kind: 'ended', hadTurn: false })
   t.equal(fixture.views.latest()?.maintenance?.memberId, m1, 'the end of another member\'s turn changes nothing')
-  t.match(await settle(fixture, fixture.endMaintenance(m1, false, TIMEOUT)), { kind: 'ended' })
+  t.match(await end(fixture, m1), { kind: 'ended' })
   t.match(await begin(fixture, m2), { kind: 'begun' })
 })
 
 t.test('a repeated request keeps the first reason', async t => {
   const fixture = await setUpCluster(t)
-  t.same(await begin(fixture, m1), await begin(fixture, m1, 'again'))
+  await begin(fixture, m1)
+  const { since } = fixture.views.latest()!.maintenance!
+  t.match(await begin(fixture, m1, 'again'), { maintenance: { reason: 'new disk', since, repeatedAt: String } })
 })
 
 t.test('a voter that responds but applies nothing does not count, at the beginning or at the end', async t => {
@@ -59,8 +75,8 @@ t.test('a voter that responds but applies nothing does not count, at the beginni
   t.match(await begin(fixture, m1), { reason: 'MemberDown', detail: /m3/ })
   t.same(listKeys(fixture.cluster, MAINTENANCE_KEY), [])
   t.match(await begin(fixture, m3), { kind: 'begun' })
-  t.match(await settle(fixture, fixture.endMaintenance(m3, false, TIMEOUT)), { detail: /m3 .* has not caught up/ })
-  t.match(await settle(fixture, fixture.endMaintenance(m3, true, TIMEOUT)), { kind: 'ended' })
+  t.match(await end(fixture, m3), { detail: /m3 .* has not caught up/ })
+  t.match(await end(fixture, m3, { force: true }), { kind: 'ended' })
   t.same(listKeys(fixture.cluster, MAINTENANCE_KEY), [])
 })
 
@@ -72,16 +88,66 @@ t.test('a write whose response is lost is repeated', async t => {
   t.equal(losses, -1)
 })
 
-t.test('an installer that takes its lock during the proof comes first', async t => {
+t.test('an end whose response is lost reports that it has ended the turn', async t => {
   const fixture = await setUpCluster(t)
-  const { prober, store } = fixture.cluster
-  const lease = await store.leaseGrant(120_000, TIMEOUT)
-  const { hasLease } = prober
-  prober.hasLease = async (...args) => {
-    if (lease.ok) await write(fixture, { op: 'put', key: RESTART_LOCK_KEY, value: 'host-2', leaseId: lease.value })
-    return hasLease(...args)
-  }
-  t.match(await begin(fixture, m1), { reason: 'MaintenanceInProgress', detail: /installer on host-2/ })
+  await begin(fixture, m1)
+  const deletesTurn = (txn?: Txn): boolean => txn?.success.some(op => op.op === 'delete') === true
+  fixture.cluster.store.injectFaults((_call, txn) => deletesTurn(txn) ? LOST_RESPONSE : undefined)
+  t.same(await end(fixture, m1), { kind: 'ended', hadTurn: true })
+})
+
+for (const outage of ['its member is behind', 'etcd has no quorum']) {
+  t.test(`an end that waits because ${outage} spares a turn that is repeated meanwhile`, async t => {
+    const fixture = await setUpCluster(t)
+    const { cluster } = fixture
+    await begin(fixture, m3)
+    const turn = readTurn(fixture)!
+    if (outage === 'etcd has no quorum') cluster.noQuorum = true
+    else cluster.partitioned.add(m3)
+    const ending = fixture.endMaintenance({ memberId: m3, force: false }, { timeoutMs: 60_000 })
+    await cluster.clock.advance(10_000)
+    const repeated = { ...JSON.parse(turn.value) as object, repeatedAt: cluster.clock.date() }
+    await write(fixture, { op: 'put', key: MAINTENANCE_KEY, value: JSON.stringify(repeated) })
+    cluster.noQuorum = false
+    cluster.partitioned.clear()
+    t.match(await settle(fixture, ending), { kind: 'refuse', reason: 'TurnNotOwned' })
+    t.match(await end(fixture, m3), { hadTurn: true }, 'a later end ends it')
+  })
+}
+
+t.test('a restart\'s turn expires, and a second restart starts its time again', async t => {
+  const fixture = await setUpCluster(t)
+  const { store } = fixture.cluster
+  const readGrants = t.capture(store, 'leaseGrant', store.leaseGrant)
+  t.match(await restart(fixture, m1), { kind: 'begun' })
+  t.ok(readGrants().some(({ args }) => args[0] === policy.turnTimeoutMs))
+  t.match(await begin(fixture, m2), { reason: 'MaintenanceInProgress', detail: /m1 .* is restarting/ })
+  t.match(await settle(fixture, fixture.removeMember(m2, 'a test', 1_000)), { detail: /m1 .* is restarting/ })
+  const { modRevision, leaseId } = readTurn(fixture)!
+  const readKeepAlives = t.capture(store, 'leaseKeepAlive', store.leaseKeepAlive)
+  t.match(await restart(fixture, m1), { kind: 'begun' })
+  t.ok(readKeepAlives().some(({ args }) => args[0] === leaseId))
+  t.ok(readTurn(fixture)!.modRevision > modRevision, 'the end of the first restart no longer applies')
+  store.expire(leaseId)
+  t.match(await begin(fixture, m2), { kind: 'begun' })
+})
+
+t.test('a restart leaves an operator\'s turn as it is, and an operator takes over a restart\'s', async t => {
+  const fixture = await setUpCluster(t)
+  await restart(fixture, m1)
+  t.match(await begin(fixture, m1), { maintenance: { user: 'ops', reason: 'new disk' } })
+  const turn = readTurn(fixture)
+  t.equal(turn?.leaseId, '0')
+  t.match(await restart(fixture, m1), { kind: 'begun' })
+  t.match(await end(fixture, m1, { isRestart: true, force: true }), { hadTurn: false })
+  t.same(readTurn(fixture), turn)
+})
+
+t.test('a copy of a restart\'s turn that has lost its lease blocks nothing', async t => {
+  const fixture = await setUpCluster(t)
+  await restart(fixture, m1)
+  await write(fixture, { op: 'put', key: MAINTENANCE_KEY, value: readTurn(fixture)!.value })
+  t.match(await begin(fixture, m2), { kind: 'begun' })
 })
 
 t.test('a turn ends with its member, whose removal is in the history', async t => {
@@ -112,5 +178,5 @@ t.test('a turn does not hide an outage', async t => {
   await begin(fixture, m1)
   fixture.cluster.noQuorum = true
   t.has(await settle(fixture, fixture.views.refresh()), { stale: true, maintenance: undefined })
-  t.match(await settle(fixture, fixture.endMaintenance(m1, false, TIMEOUT)), { reason: 'NoQuorum' })
+  t.match(await end(fixture, m1), { reason: 'NoQuorum' })
 })

@@ -10,7 +10,6 @@ import { errorMessage } from '../../../src/lib/errors.ts'
 import { fail, ok } from '../../../src/lib/etcd.ts'
 import type { FailureKind } from '../../../src/lib/etcd.ts'
 import { proveVoters } from '../../../src/platforms/kubernetes/reconcile.ts'
-import { assessRestart, withRestartLock } from '../../../src/platforms/systemd/quorum.ts'
 import { findLock, setUp } from '../../support/admission.ts'
 import { createFakeCluster } from '../../support/fake-cluster.ts'
 import type { FakeCluster } from '../../support/fake-cluster.ts'
@@ -175,15 +174,6 @@ async function runHealthyThenHung <T> (step: (cluster: FakeCluster) => Promise<T
   return results
 }
 
-t.test('an installer\'s restart beside a voter that applies nothing needs consent', async t => {
-  const options = { dryRun: false, signal: new AbortController().signal, onEvent: () => undefined }
-  const [healthy, hung] = await runHealthyThenHung(async cluster => new Promise((resolve, reject) => {
-    withRestartLock(cluster, options, async risk => { resolve(risk) }).catch(reject)
-  }))
-  t.equal(healthy, undefined)
-  t.match(hung, { requiresConsent: true, message: /unavailable voters: m3/ })
-})
-
 t.test('a rollout does not count on a voter that applies nothing', async t => {
   const results = await runHealthyThenHung(async cluster => proveVoters(cluster, describePod('etcd-0')))
   t.same(results.map(voters => voters?.map(({ isUp }) => isUp)), [[true, true, true], [true, true, false]])
@@ -209,18 +199,10 @@ t.test('a defragmentation does not start beside a voter that applies nothing', a
   t.match(hung, NAMES_M3)
 })
 
-t.test('neither a restart nor a rollout counts on voters that are connected only through the stopped one', async t => {
+t.test('a rollout does not count on voters that are connected only through the stopped one', async t => {
   const members = [
     voter('m1'), voter('m2', { disconnectedPeers: [M3] }), voter('m3', { disconnectedPeers: [fakeMemberId('m2')] })
   ]
-  t.match(assessRestart({ ok: true, view: view(members) }), { requiresConsent: true, message: /while m1 .* restarts/ })
-  t.equal(assessRestart({ ok: true, view: view([...members, voter('m4'), voter('m5')]) }), undefined)
-  const needsConsent = members.map(({ peerUrls }) => {
-    const localAddresses = peerUrls.map(url => new URL(url).hostname)
-    return assessRestart({ ok: true, view: view(members) }, {}, localAddresses)?.requiresConsent === true
-  })
-  t.same(needsConsent, [true, false, false], 'only on the host of the voter that connects the others')
-
   const cluster = createFakeCluster(members)
   cluster.prober.probe = async () => new Map(members.map(({ id, disconnectedPeers }) => {
     return [id, { peer: 'member', status: undefined, disconnectedPeers }]

@@ -84,7 +84,9 @@ async function waitForGuard (): Promise<void> {
 }
 
 /** Checks the two things that `k0s token create` needs: k0s's status socket, and the Secrets in Kubernetes. */
-export async function checkK0sUsable ({ statusSocket, dataDir }: K0sConfig): Promise<Result> {
+export async function checkK0sUsable (
+  { statusSocket, dataDir }: Pick<K0sConfig, 'statusSocket' | 'dataDir'>
+): Promise<Result> {
   if (statusSocket !== undefined && await readRunningCommand({ statusSocket }) === undefined) {
     return { ok: false, message: `k0s is not responding at ${statusSocket}` }
   }

@@ -2,6 +2,7 @@ import t from 'tap'
 import { decideRemoval } from '../../../../src/admission/rules/removal.ts'
 import { admissionBlocker } from '../../../../src/admission/rules/verdict.ts'
 import { findCompetingOperation, findDegradation } from '../../../../src/cluster/defrag/rules.ts'
+import { hexId } from '../../../../src/lib/etcd.ts'
 import { dead, learner, lockHeldFor, policy, records, unstarted, view, voter } from '../../../support/views.ts'
 
 const [m1, m2, m3] = [voter('m1'), voter('m2'), voter('m3')]
@@ -27,9 +28,9 @@ t.test('a defragmentation or removal that waits for an unstarted joiner names it
   const members = [m1, m2, m3, unstarted('m4')]
   const admitted = view(members, { records: records({ m4: {} }) })
   for (const wait of [findCompetingOperation(admitted), decideRemoval(admitted, m3)]) {
-    t.match(wait, { detail: /m4 \(\w+\) is joining/ })
+    t.match(wait, { detail: / m4 is joining/ })
   }
-  t.match(findCompetingOperation(view(members)), { detail: /:2380 \(never started\) is joining/ })
+  t.match(findCompetingOperation(view(members)), { detail: `${hexId(members[3]!.id)} is joining` })
 })
 
 t.test('any unhealthy voter makes the cluster degraded, but NOSPACE does not', async t => {

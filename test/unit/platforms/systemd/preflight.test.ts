@@ -1,15 +1,11 @@
 import t from 'tap'
-import type { ObservedMember } from '../../../../src/admission/rules/types.ts'
 import type { ErrorCode } from '../../../../src/lib/error-codes.ts'
 import { UsageError } from '../../../../src/lib/errors.ts'
-import type { FailureKind, MemberId } from '../../../../src/lib/etcd.ts'
 import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { runChecks } from '../../../../src/platforms/systemd/preflight/checks.ts'
 import { checkAdoptable, checkSameIdentity } from '../../../../src/platforms/systemd/preflight/join.ts'
 import { checkDropIn } from '../../../../src/platforms/systemd/preflight/unit.ts'
-import { assessRestart } from '../../../../src/platforms/systemd/quorum.ts'
-import { dead, learner, view, voter } from '../../../support/views.ts'
 
 const check = async (text: string): Promise<void> => checkDropIn('member', { path: 'old.conf', text }, 'lockkeeper')
 
@@ -75,59 +71,4 @@ t.test('reports every failed check, and keeps the code of a single failure', asy
   await t.rejects(runChecks([fail('PortInUse'), fail('DataExists')]),
     { code: 'PreflightFailed', message: /PortInUse.*DataExists/s })
   await t.rejects(runChecks([() => undefined, fail('PortInUse')]), { code: 'PortInUse' })
-})
-
-t.test('warns if a restart breaks quorum, and requires consent if waiting would avoid that', async t => {
-  const assess = (...members: ObservedMember[]): unknown => assessRestart({ ok: true, view: view(members) })
-  const [a, b, c] = [voter('a'), voter('b'), voter('c')]
-  t.match(assess(a), { requiresConsent: false })
-  t.match(assess(a, b, learner('c')), { requiresConsent: false })
-  t.equal(assess(a, b, c), undefined)
-  t.match(assess(a, b, dead(voter('lost'))), { requiresConsent: true, message: /lost/ })
-  t.equal(assess(a, b, c, voter('d'), dead(voter('lost'))), undefined)
-})
-
-const threeVoters = [voter('a'), voter('b'), voter('c')]
-const lockFailure = (kind: FailureKind) => ({ failure: { kind, message: kind } })
-const withLeader = (leader: MemberId | undefined): ObservedMember[] => threeVoters.map(member => {
-  return { ...member, status: { dbSizeBytes: 0, leader, raftIndex: 1n, raftAppliedIndex: 1n, errors: [] } }
-})
-
-t.test('refuses a restart if the other voters cannot be checked', async t => {
-  for (const lock of [{}, lockFailure('auth'), lockFailure('never-sent')]) {
-    t.match(assessRestart({ ok: false, message: 'denied' }, lock), { isRefused: true, message: /systemctl stop etcd/ })
-  }
-})
-
-t.test('refuses a restart without the lock in a cluster that may be healthy', async t => {
-  for (const members of [threeVoters, withLeader(voter('a').id), withLeader(voter('a').id).slice(0, 2)]) {
-    t.match(assessRestart({ ok: true, view: view(members) }, lockFailure('auth')), { isRefused: true })
-    t.match(assessRestart({ ok: true, view: view(members, { stale: true }) }, lockFailure('ambiguous')),
-      { isRefused: true })
-  }
-})
-
-t.test('requires only consent for a restart without the lock if etcd reports an alarm or no leader', async t => {
-  for (const broken of [view(threeVoters, { alarms: ['NOSPACE'] }), view(withLeader(undefined), { stale: true })]) {
-    const risk = assessRestart({ ok: true, view: broken }, lockFailure('no-quorum'))
-    t.same([risk?.requiresConsent, risk?.isRefused], [true, undefined])
-  }
-})
-
-t.test('refuses to break quorum after the restart of another host has left a voter down', async t => {
-  const assess = (...members: ObservedMember[]): unknown =>
-    assessRestart({ ok: true, view: view(members) }, { hasWaited: true })
-  t.match(assess(voter('a'), voter('b'), dead(voter('c'))), { isRefused: true })
-  t.equal(assess(...threeVoters, voter('d'), dead(voter('e'))), undefined)
-})
-
-t.test('restarts a learner without the lock', async t => {
-  t.equal(assessRestart({ ok: false, message: 'learner' }, lockFailure('learner-endpoint')), undefined)
-})
-
-t.test('restarting the unavailable voter itself needs consent, but is not said to cost quorum', async t => {
-  const at = (host: number) => ({ ...voter(`m${host}`), peerUrls: [`https://10.0.0.${host}:2380`] })
-  const cluster = { ok: true, view: view([at(1), at(2), { ...at(3), ready: false }]) } as const
-  t.match(assessRestart(cluster, {}, ['10.0.0.3']), { requiresConsent: true, message: 'unless that member is m3' })
-  t.match(assessRestart(cluster, {}, ['10.0.0.2']), { requiresConsent: true, message: 'during the restart. To avoid' })
 })

@@ -1,0 +1,74 @@
+/** Decides how long a restart waits for its turn, without side effects. It waits only where that can help. */
+import { pendingMembers } from './quorum.ts'
+import type { ClusterView, Wait } from './types.ts'
+
+/** Outlasts the start of a voter, or an overload. */
+const DEGRADED_MS = 30_000
+/** Outlasts an election, which must not be taken for an outage. */
+const ELECTION_MS = 3_000
+
+/**
+ * What is in the way of a restart.
+ * - restart, operator: another member's turn of that kind.
+ * - change: a join, a removal or a defragmentation.
+ * - degraded: a voter that the quorum needs is missing, etcd is slow, or no server is completing a join.
+ * - outage: this host has no quorum, or no connection to etcd.
+ * - lasting: whatever only an operator can repair.
+ */
+export type Obstacle = 'restart' | 'operator' | 'change' | 'degraded' | 'outage' | 'lasting'
+
+/** How long to wait for each obstacle, in milliseconds. */
+export type WaitLimits = Readonly<Record<Obstacle, number>>
+
+/** A restart's wait so far. */
+export interface RestartWait {
+  /** Whether another member has had the turn. */
+  readonly followsTurn: boolean
+  /** The time that each obstacle has taken. */
+  readonly spentMs: Readonly<Partial<Record<Obstacle, number>>>
+}
+
+export const NO_WAIT: RestartWait = { followsTurn: false, spentMs: {} }
+
+/** Classifies the reason for which a restart has got no turn. */
+export function findObstacle ({ reason }: Wait, view: ClusterView | undefined): Obstacle {
+  if (reason === 'MaintenanceInProgress') return view?.maintenance?.isRestart === true ? 'restart' : 'operator'
+  if (reason === 'JoinInProgress' || reason === 'Defragmenting') {
+    const isAbandoned = view !== undefined && view.lock === undefined && pendingMembers(view).length > 0
+    return isAbandoned ? 'degraded' : 'change'
+  }
+  if (reason === 'MemberDown' || reason === 'QuorumUnknown' || reason === 'EtcdBusy') return 'degraded'
+  return reason === 'NoQuorum' || reason === 'EtcdUnreachable' ? 'outage' : 'lasting'
+}
+
+/** Returns the limits for a restart or a reboot under systemd, which cannot be canceled. */
+export function limitUnitWait (turnTimeoutMs: number, { followsTurn }: RestartWait): WaitLimits {
+  return {
+    restart: Infinity,
+    operator: turnTimeoutMs,
+    change: Infinity,
+    degraded: DEGRADED_MS,
+    outage: followsTurn ? DEGRADED_MS : ELECTION_MS,
+    lasting: 0
+  }
+}
+
+/** Returns the limits for an installer, which asks its operator instead of going on. */
+export function limitInstallerWait ({ followsTurn }: RestartWait): WaitLimits {
+  return {
+    restart: Infinity,
+    operator: Infinity,
+    change: Infinity,
+    degraded: followsTurn ? DEGRADED_MS : ELECTION_MS,
+    // With two voters, the other host's restart is an outage, and hides its turn.
+    outage: DEGRADED_MS,
+    lasting: 0
+  }
+}
+
+/** Adds the time of one attempt to a wait. After another member's turn, the cluster gets new time to settle. */
+export function extendWait (wait: RestartWait, obstacle: Obstacle, elapsedMs: number): RestartWait {
+  const spentMs = { ...wait.spentMs, [obstacle]: (wait.spentMs[obstacle] ?? 0) + elapsedMs }
+  const isTurn = obstacle === 'restart' || obstacle === 'operator'
+  return isTurn ? { followsTurn: true, spentMs: { ...spentMs, degraded: 0, outage: 0 } } : { ...wait, spentMs }
+}
