@@ -2,7 +2,7 @@
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { displayName } from '../src/admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../src/admission/rules/types.ts'
-import { requireToken } from '../src/api/plugins/auth.ts'
+import { requireAccessToMember, requireToken } from '../src/api/plugins/auth.ts'
 import { Problem, requireMember, requireView, throwIfBlocked } from '../src/api/plugins/problems.ts'
 import {
   HoldHeaders, MemberParams, MembershipStatus, MemberSummary, NoContent, RemovalQuery
@@ -25,17 +25,19 @@ const routes: FastifyPluginAsyncTypebox = async app => {
   }, async () => reportMembers(await requireView(views)))
 
   app.get('/v1beta1/etcd/members/:id', {
-    config: { roles: ['viewer', 'admin'], rateLimit: false },
+    config: { roles: ['viewer', 'admin', 'member'], rateLimit: false },
     schema: {
       operationId: 'getMember',
       tags: ['Members'],
       summary: 'Get a member',
+      description: 'A member secret can read only its own member.',
       params: MemberParams,
       response: { 200: MemberSummary }
     }
-  }, async ({ params }) => {
+  }, async request => {
+    requireAccessToMember(request, request.params.id)
     const view = await requireView(views)
-    return reportMember(view, requireMember(view, params.id))
+    return reportMember(view, requireMember(view, request.params.id))
   })
 
   app.delete('/v1beta1/etcd/members/:id', {

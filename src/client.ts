@@ -5,9 +5,10 @@
  */
 import { errorCode, errorMessage, LockkeeperError } from './lib/errors.ts'
 import { ServerRefusal } from './member/join/poll.ts'
+import { MemberDir } from './member/state/directory.ts'
 import { listTlsFiles, readConnection } from './platforms/library/connection.ts'
 import { prepareMember } from './platforms/library/member.ts'
-import { parseOptions } from './platforms/library/options.ts'
+import { parseOptions, parseTurnOptions } from './platforms/library/options.ts'
 import { superviseMember } from './platforms/library/supervisor.ts'
 
 /**
@@ -131,6 +132,18 @@ export interface Connection {
 }
 
 /**
+ * Limits the wait of `beginMaintenance` or `endMaintenance`, which they report to `onWait`.
+ * @example
+ * await member.beginMaintenance({ reason: 'kernel update', timeoutMs: 60_000 })
+ */
+export interface TurnOptions {
+  /** From 1 s to 7 days, and 30 minutes by default. */
+  readonly timeoutMs?: number | undefined
+  /** Gives up the wait. An attempt that is under way may still succeed. */
+  readonly signal?: AbortSignal | undefined
+}
+
+/**
  * A voter whose etcd is a child of this process, and keeps it alive.
  * @example
  * process.once('SIGTERM', () => void member.stop())
@@ -157,6 +170,16 @@ export interface RunningMember extends Pick<Member, 'memberId' | 'clusterId'> {
    * @throws MembershipError if it is not, as for the last voter. The member then goes on running.
    */
   readonly leave: () => Promise<void>
+  /**
+   * Resolves once it is this member's turn to be down, as `lockkeeper maintenance begin` does. It stops nothing.
+   * @throws MembershipError if it has got no turn, as with one or two voters, or the signal's reason
+   */
+  readonly beginMaintenance: (options?: TurnOptions & { readonly reason?: string | undefined }) => Promise<void>
+  /**
+   * Waits until the member has caught up, and ends its turn. Also resolves if it has none, so call it after each start.
+   * @throws MembershipError, with the code `TurnNotOwned` if an operator has the turn, or the signal's reason
+   */
+  readonly endMaintenance: (options?: TurnOptions) => Promise<void>
 }
 
 /**
@@ -200,6 +223,15 @@ export async function runMember (options: RunMemberOptions): Promise<RunningMemb
   closed.catch((error: unknown) => {
     if (!isWatched) parsed.warn(`the member has stopped: ${errorMessage(error)}`)
   })
+  async function changeTurn (operation: 'beginOwnTurn' | 'endOwnTurn', given: TurnOptions = {}): Promise<void> {
+    const names = operation === 'beginOwnTurn' ? ['reason', 'timeoutMs', 'signal'] : ['timeoutMs', 'signal']
+    const { reason, ...limits } = await withPublicErrors(undefined, async () => parseTurnOptions(given, names))
+    const onWait = (detail: string): void => { parsed.onEvent({ kind: 'waiting', reason: 'Maintenance', detail }) }
+    await withPublicErrors(limits.signal, async () => {
+      const turns = await import('./platforms/library/maintenance.ts')
+      await turns[operation](new MemberDir(parsed.dataDir), member.readState(), { ...limits, onWait }, reason)
+    })
+  }
   return {
     get memberId () { return member.readState().memberId },
     get clusterId () { return member.readState().clusterId },
@@ -216,7 +248,9 @@ export async function runMember (options: RunMemberOptions): Promise<RunningMemb
       return closed
     },
     stop: member.stop,
-    leave: async () => withPublicErrors(undefined, member.leave)
+    leave: async () => withPublicErrors(undefined, member.leave),
+    beginMaintenance: async given => changeTurn('beginOwnTurn', given),
+    endMaintenance: async given => changeTurn('endOwnTurn', given)
   }
 }
 

@@ -85,6 +85,11 @@ export async function beginRestart (
   return { result, wait }
 }
 
+/** Returns the holder of a turn that a member takes itself. */
+export function describeSelf (node: string): string {
+  return `member ${node}`
+}
+
 /** Returns the lease of a restart's turn. A `turn-timeout` of 0 does not apply to an installer, which needs one. */
 export function findTurnTtlMs ({ policy }: AdmissionContext): number {
   return policy().turnTimeoutMs || DEFAULT_POLICY.turnTimeoutMs

@@ -15,7 +15,7 @@ import { clientContext, expectHost } from '../../pki/tls.ts'
 
 interface HttpRequest {
   /** Defaults to GET. */
-  readonly method?: 'GET' | 'POST' | 'DELETE'
+  readonly method?: 'GET' | 'POST' | 'PUT' | 'DELETE'
   readonly headers?: Readonly<Record<string, string>>
   /** The IP address to connect to. The URL's host is still the server name, by which a load balancer may route. */
   readonly address?: string | undefined

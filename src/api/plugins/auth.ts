@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import fp from 'fastify-plugin'
 import { isTokenExhausted } from '../../admission/rules/ownership.ts'
+import { memberIdFromHex } from '../../lib/etcd.ts'
 import { unmapIPv4 } from '../../lib/net.ts'
 import type { KeyAccess } from '../tokens/key-grant.ts'
 import { authenticateMember, isMemberToken, recognizeMember } from '../tokens/member-secret.ts'
@@ -82,6 +83,16 @@ export function requireToken (request: FastifyRequest): TokenInfo {
     case 'known':
       return caller.token
   }
+}
+
+/**
+ * Like {@link requireToken}, for a route about one member.
+ * @throws Problem (403) if the caller is another member
+ */
+export function requireAccessToMember (request: FastifyRequest, hexMemberId: string): TokenInfo {
+  const token = requireToken(request)
+  if (token.role !== 'member' || memberIdFromHex(token.id) === memberIdFromHex(hexMemberId)) return token
+  throw new Problem('WrongRole', `the secret of member ${token.id} applies only to that member. Use an admin token`)
 }
 
 /** Depends only on the token's format, so it reveals nothing about which tokens or members exist. */

@@ -3,6 +3,7 @@
  * does not follow redirects.
  */
 import type { Socket } from 'node:net'
+import type { WaitOptions } from '../../admission/maintenance.ts'
 import { requestVerified } from '../../api/client/http.ts'
 import type { HttpResponse } from '../../api/client/http.ts'
 import type { CertificateRequestBody, JoinRequestBody } from '../../api/schemas/schemas.ts'
@@ -12,6 +13,8 @@ import { resolveHost } from '../../lib/dns.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
 import { explainOwnAddress } from '../../lib/own-addresses.ts'
+import { poll } from '../../lib/poll.ts'
+import { skipRepeats } from '../../lib/progress.ts'
 import { parseTimestamp } from '../../lib/timestamp.ts'
 import { parseCertificate, parseDryRun, parseJoin, parseProblem } from './responses.ts'
 import type { CertificateBody, DryRunBody, JoinBody, ProblemBody } from './response-schemas.ts'
@@ -32,6 +35,9 @@ const ATTEMPT_TIMEOUT_MS = 5_000
 const FAILOVER_CONNECT_TIMEOUT_MS = 2_500
 /** TCP keep-alive detects a server whose host dies during a long poll. */
 const KEEPALIVE_DELAY_MS = 2_000
+/** How long a server may hold each request of {@link repeatWhileWaiting}, and the pause before the next. */
+const REPEATED_HOLD_SECONDS = 5
+const REPEAT_INTERVAL_MS = 1_000
 /** These reasons may apply to one server only, for example because its member is down or partitioned. */
 const SERVER_SPECIFIC_REASONS = [
   'EtcdUnreachable', 'NoQuorum', 'QuorumUnknown', 'TokenStoreUnavailable', 'CaFilesUnavailable', 'ClusterUnconfirmed',
@@ -110,6 +116,33 @@ export async function deleteOwnVoter (
   return send(credentials, { ...options, method: 'DELETE', path }, () => undefined)
 }
 
+export type MaintenanceCall =
+  | { readonly method: 'PUT', readonly payload: { readonly reason: string } }
+  | { readonly method: 'DELETE' }
+
+/**
+ * Begins or ends the maintenance of the caller's own member.
+ * @throws ApiConnectionError
+ */
+export async function sendMaintenance (
+  credentials: JoinToken, memberId: string, call: MaintenanceCall, options: RequestOptions
+): Promise<ApiResponse> {
+  return send(credentials, { ...options, ...call, path: `${MEMBERS_PATH}/${memberId}/maintenance` }, () => undefined)
+}
+
+/** Repeats a request for as long as it gets a 503, and returns the last response. */
+export async function repeatWhileWaiting (
+  request: (options: RequestOptions) => Promise<ApiResponse>, { timeoutMs, signal, onWait }: WaitOptions
+): Promise<ApiResponse> {
+  const reportWait = skipRepeats(onWait)
+  return poll(async () => {
+    const options = { waitSeconds: REPEATED_HOLD_SECONDS, signal: AbortSignal.timeout(RESPONSE_TIMEOUT_MS) }
+    const response = await request(options)
+    if (response.status === 503) reportWait(describeResponse(response))
+    return response
+  }, ({ status }) => status !== 503, { intervalMs: REPEAT_INTERVAL_MS, timeoutMs, signal })
+}
+
 /**
  * Submits a PEM certificate signing request, authenticated with the member's credentials.
  * @throws ApiConnectionError
@@ -145,11 +178,11 @@ export function parseRetryAfterMs (header: string | undefined, nowMs = Date.now(
 }
 
 interface ApiRequest extends Partial<RequestOptions> {
-  readonly method: 'POST' | 'DELETE'
+  readonly method: 'POST' | 'PUT' | 'DELETE'
   readonly path: string
   /** One of the IP addresses of the server's name. */
   readonly address?: string
-  readonly payload?: JoinRequestBody | CertificateRequestBody | RotationRequest
+  readonly payload?: JoinRequestBody | CertificateRequestBody | RotationRequest | { readonly reason: string }
 }
 
 const CONNECTION_FAILURES: ReadonlyMap<string, readonly [detail: string, hint: string]> = new Map([

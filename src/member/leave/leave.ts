@@ -10,11 +10,8 @@ import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { memberIdFromHex } from '../../lib/etcd.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
-import { poll } from '../../lib/poll.ts'
 import { describeInvoker } from '../../lib/privileges.ts'
-import { skipRepeats } from '../../lib/progress.ts'
-import { ApiConnectionError, deleteOwnVoter, describeResponse } from '../api/client.ts'
-import type { ApiResponse } from '../api/client.ts'
+import { ApiConnectionError, deleteOwnVoter, describeResponse, repeatWhileWaiting } from '../api/client.ts'
 import { MemberUsageError } from '../errors.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import { isUnrecognized } from '../identity/address-probe.ts'
@@ -27,9 +24,6 @@ import { findRemovalEvidence } from './removal.ts'
 
 /** Kept short because a removed member cannot release the join lock, so joiners must wait for the lease to expire. */
 const LOCK_TTL_MS = 3_000
-const SERVER_WAIT_SECONDS = 5
-const SERVER_TIMEOUT_MS = 20_000
-const SERVER_RETRY_MS = 1_000
 
 export const RETRY_REMOVAL_HINT = 'Try again once that is resolved. `lockkeeper status` has the details'
 const STOPPED_MEMBER_HINT = 'Only a running voter can leave. Start the member as usual, and wait until it is a ' +
@@ -117,7 +111,7 @@ async function leaveThroughEtcd (
 
 /** Asks a server for the removal. In an attached cluster with authentication, only the servers have a login. */
 async function leaveThroughServer (
-  platform: Platform, member: AdmittedMember, { timeoutMs, onWait }: WaitOptions
+  platform: Platform, member: AdmittedMember, options: WaitOptions
 ): Promise<Wait | undefined> {
   const fail = (cause: string): Wait => mustWait('EtcdPermissionDenied', 'cannot leave: this host has no login to ' +
     `etcd, and ${cause}. Run \`lockkeeper member remove ${member.memberId}\` on a host that runs a server`)
@@ -125,15 +119,9 @@ async function leaveThroughServer (
   if (credentials === undefined) return fail('it has no credentials for a server')
   await rejectIfCopy(platform, member)
 
-  const reportWait = skipRepeats(onWait)
-  const send = async (): Promise<ApiResponse> => {
-    const options = { waitSeconds: SERVER_WAIT_SECONDS, signal: AbortSignal.timeout(SERVER_TIMEOUT_MS) }
-    const response = await deleteOwnVoter(credentials, member.memberId, options)
-    if (response.status === 503) reportWait(describeResponse(response))
-    return response
-  }
   try {
-    const response = await poll(send, ({ status }) => status !== 503, { intervalMs: SERVER_RETRY_MS, timeoutMs })
+    const response = await repeatWhileWaiting(
+      async requestOptions => deleteOwnVoter(credentials, member.memberId, requestOptions), options)
     if (response.status === 204) return undefined
     return fail(`the server did not confirm the removal (${describeResponse(response)})`)
   } catch (error) {

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { validateNodeName } from '../../admission/rules/peer-url.ts'
 import { MAX_FALLBACK_SERVERS } from '../../api/tokens/join-token.ts'
 import { membersDir } from '../../config/options.ts'
-import { httpsUrl, peerUrl } from '../../config/parse.ts'
+import { httpsUrl, note, peerUrl } from '../../config/parse.ts'
 import { asFunction, asPath, asText, asTexts, OptionReader } from '../../lib/option-reader.ts'
 import type { JoinOptions } from '../../member/join/context.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../member/join/retry.ts'
@@ -62,6 +62,21 @@ export function parseOptions (given: unknown, { runsEtcd }: { readonly runsEtcd:
     warn,
     onEvent: createEventListener(readListener('onWait'), warn),
     onEtcdLog: readListener('onEtcdLog')
+  }
+}
+
+/**
+ * Parses the options of `beginMaintenance` and `endMaintenance`.
+ * @throws UsageError if one is unknown or invalid
+ */
+export function parseTurnOptions (
+  given: unknown, names: readonly string[]
+): { readonly reason: string | undefined, readonly timeoutMs: number, readonly signal: AbortSignal | undefined } {
+  const options = new OptionReader(given, names)
+  return {
+    reason: options.optional('reason', value => note(asText(value))),
+    timeoutMs: options.optional('timeoutMs', asTimeout) ?? DEFAULT_TIMEOUT_MS,
+    signal: options.optional('signal', asSignal)
   }
 }
 

@@ -140,6 +140,28 @@ await t.test('in a standalone cluster, hands over leadership, leaves, and obeys 
   t.match(unfenced, { code: 0, stdout: /no longer fenced\. To start it, start the controller/ })
 })
 
+await t.test('two members take turns, also across a restart', async t => {
+  const { describe } = await setUp(t)
+  const a = await describe('a')
+  const first = await run(t, a)
+  await t.rejects(first.beginMaintenance(), { name: 'MembershipError', code: 'OutageNotAccepted' })
+  const waits: string[] = []
+  const second = await run(t, { ...await describe('b'), onWait: ({ detail }) => waits.push(detail) })
+  await t.rejects(first.beginMaintenance({ reason: 'x'.repeat(501) }), { code: 'InvalidUsage' })
+
+  await first.beginMaintenance({ reason: 'kernel update' })
+  await t.rejects(second.beginMaintenance({ timeoutMs: 1_000 }), { code: 'MaintenanceInProgress' })
+  t.match(waits.at(-1), 'kernel update')
+  await t.rejects(second.beginMaintenance({ signal: AbortSignal.timeout(500) }), { name: 'TimeoutError' })
+  const waiting = second.beginMaintenance()
+  await first.stop()
+  const restarted = await run(t, a)
+  await restarted.endMaintenance()
+  await t.resolves(waiting)
+  await t.resolves(restarted.endMaintenance(), 'a member without a turn has nothing to end')
+  await t.rejects(restarted.beginMaintenance({ timeoutMs: 1_000 }), { code: 'MaintenanceInProgress' })
+})
+
 await t.test('a member that cannot leave goes on running, and `lockkeeper join` can take it over', async t => {
   const { describe, flags } = await setUp(t)
   const options = await describe('a')
