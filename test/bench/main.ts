@@ -18,6 +18,7 @@ import { install } from './install.ts'
 import { largeDatabase } from './large-database.ts'
 import { restart } from './restart.ts'
 import { rollingRestart } from './rolling-restart.ts'
+import { turns } from './turns.ts'
 import { unread } from './unread.ts'
 import { waiting } from './waiting.ts'
 
@@ -32,6 +33,7 @@ const BENCHMARKS: Record<string, Benchmark> = {
   'large-database': largeDatabase,
   restart,
   'rolling-restart': rollingRestart,
+  turns,
   waiting,
   unread,
   idle

@@ -107,7 +107,7 @@ t.test('members move from HTTP to TLS', async t => {
   }, { 'member --peer-url': 'member --yes --peer-url' }) // There is no terminal for the prompt.
   await t.rejects(migration, new RegExp(`on ${third.name}:.*append -- --listen-peer-urls=URL`, 's'),
     'a member that still listens with HTTP is not reported as moved')
-  t.equal((await theirs.mustRun('etcdctl get /lockkeeper/restart-lock')).trim(), '', 'the restart lock is released')
+  t.equal((await theirs.mustRun('etcdctl get /lockkeeper/maintenance')).trim(), '', 'the turn has ended')
   t.match(await third.mustRun('lockkeeper install member'), /warning: .*--listen-peer-urls=URL/, 'a rerun warns')
   await third.mustRun(`lockkeeper install member --yes -- ${listenFlag('https')}`)
   await Promise.all(ours.map(async machine => machine.reboot()))
