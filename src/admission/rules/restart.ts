@@ -1,5 +1,6 @@
 /** Decides how long a restart waits for its turn, without side effects. It waits only where that can help. */
-import { pendingMembers } from './quorum.ts'
+import type { Member } from '../../lib/etcd.ts'
+import { isInMaintenance, pendingMembers } from './quorum.ts'
 import type { ClusterView, Wait } from './types.ts'
 
 /** Outlasts the start of a voter, or an overload. */
@@ -29,6 +30,11 @@ export interface RestartWait {
 }
 
 export const NO_WAIT: RestartWait = { followsTurn: false, spentMs: {} }
+
+/** Reports whether a restart of the member has the turn. That is routine, so its state is no problem meanwhile. */
+export function isRestarting (view: ClusterView, member: Pick<Member, 'id'>): boolean {
+  return isInMaintenance(view, member) && view.maintenance?.isRestart === true
+}
 
 /** Classifies the reason for which a restart has got no turn. */
 export function findObstacle ({ reason }: Wait, view: ClusterView | undefined): Obstacle {

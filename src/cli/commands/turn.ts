@@ -1,8 +1,8 @@
 /** The commands that lockkeeper-turn.service runs. */
 import type { Command } from 'commander'
 import { beginRestart, endMaintenance } from '../../admission/maintenance.ts'
-import { formatMember, isInMaintenance } from '../../admission/rules/quorum.ts'
-import { limitUnitWait } from '../../admission/rules/restart.ts'
+import { formatMember } from '../../admission/rules/quorum.ts'
+import { isRestarting, limitUnitWait } from '../../admission/rules/restart.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
@@ -76,7 +76,7 @@ async function endTurn (cluster: Cluster): Promise<void> {
     isFresh(view) || views.outage()?.reason === 'EtcdPermissionDenied'
   const view = await poll(async () => views.refresh(), isFinal, POLLING)
   const member = view && await findOwnMember(cluster, view)
-  if (member === undefined || view?.maintenance?.isRestart !== true || !isInMaintenance(view, member)) return
+  if (view === undefined || member === undefined || !isRestarting(view, member)) return
 
   if (server?.k0s !== undefined) await awaitKubernetes(server.k0s.dataDir)
   const request = { memberId: member.id, isRestart: true, force: false }

@@ -1,4 +1,5 @@
 import { ignoreMaintenance, readyVoters } from '../../admission/rules/quorum.ts'
+import { isRestarting } from '../../admission/rules/restart.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
 import { createFinding } from '../../api/status/findings.ts'
 import type { Finding } from '../../api/status/findings.ts'
@@ -14,11 +15,11 @@ const COMPARE_MANUALLY = 'To compare it yourself, run `etcdctl endpoint hashkv -
 /** A member applies no write while it hashes. For a database outside the page cache, that takes about 10 ms per MB. */
 const MAX_CHEAP_HASH_BYTES = 25e6
 
-/** Compares the data of the ready voters. The others have findings of their own. */
+/** Compares the data of the ready voters. The others have findings of their own, or are about to restart. */
 export async function checkConsistency (
   { peerCredentials, node, isComparisonRequested = false }: DoctorContext, view: ClusterView
 ): Promise<Finding[]> {
-  const members = readyVoters(ignoreMaintenance(view))
+  const members = readyVoters(ignoreMaintenance(view)).filter(member => !isRestarting(view, member))
   if (view.stale || members.length < 2) return []
   const blocker = isComparisonRequested ? undefined : findComparisonBlocker(members)
   if (blocker !== undefined) {

@@ -2,6 +2,7 @@
  * Decides whether a k0s controller is protected: no joiner can bypass admission through it, and it cannot create a
  * second cluster. survey.ts collects the inputs.
  */
+import { isRestarting } from '../../admission/rules/restart.ts'
 import { mustWait } from '../../admission/rules/types.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import type { ProtectionReason, ProtectionState, ProtectionStatus } from '../../api/schemas/schemas.ts'
@@ -198,7 +199,8 @@ export function diagnoseProtection (
   protection: ProtectionStatus | undefined, view: ClusterView | undefined
 ): Finding[] {
   // An outage already has a finding, and explains why a controller cannot be verified.
-  const liveIds = view?.stale === false ? view.members.filter(({ alive }) => alive).map(({ id }) => hexId(id)) : []
+  const live = view?.stale === false ? view.members.filter(member => member.alive && !isRestarting(view, member)) : []
+  const liveIds = live.map(({ id }) => hexId(id))
   const reportable = (protection?.controllers ?? [])
     .filter(({ id, state }) => state === 'unprotected' || liveIds.includes(id ?? ''))
   return Object.entries(PROBLEMS).flatMap(([reason, { state, describe, remediation }]) => {

@@ -5,7 +5,7 @@ import { renderSections } from '../../../../src/api/page/sections.ts'
 import { collectFindings } from '../../../../src/api/status/cluster-findings.ts'
 import { registerClusterMetrics } from '../../../../src/api/status/metrics.ts'
 import { formatFailureTolerance, reportMembers } from '../../../../src/api/status/report.ts'
-import { dead, inMaintenance, policy, view, voter } from '../../../support/views.ts'
+import { dead, inMaintenance, policy, restarting, view, voter } from '../../../support/views.ts'
 
 const SINCE = '2027-01-01T12:00:00.000Z'
 const [m1, m2, m3] = [voter('m1'), voter('m2'), voter('m3')] as const
@@ -40,6 +40,15 @@ t.test('the page and the metrics say who is in maintenance, since when and why',
   const metrics = await scrape(cluster)
   t.match(metrics, 'lockkeeper_members_in_maintenance{role="voter",health="down"} 1\n')
   t.match(metrics, 'start_timestamp_seconds{member="m3",user="ops@m1",reason="<b>\\"disk\\""} 1798804800\n')
+})
+
+t.test('a restart is shown, but is no finding, and starts no alert', async t => {
+  const cluster = view([m1, m2, dead(m3)], restarting(m3, SINCE))
+  t.same(listCodes(cluster, 90), [])
+  t.match(renderSections(cluster, policy).members, 'restarting')
+  const metrics = await scrape(cluster)
+  t.match(metrics, 'lockkeeper_members_in_maintenance{role="voter",health="down"} 1\n')
+  t.notMatch(metrics, 'lockkeeper_maintenance_start_timestamp_seconds{')
 })
 
 t.test('a finding and a metric name the servers whose versions differ', async t => {

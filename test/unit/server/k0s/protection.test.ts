@@ -5,7 +5,7 @@ import type { ProtectionReason, ProtectionStatus } from '../../../../src/api/sch
 import { assessLocalController, diagnoseProtection, formatProtection } from '../../../../src/server/k0s/protection.ts'
 import type { LocalFacts } from '../../../../src/server/k0s/protection.ts'
 import { surveyMembers } from '../../../../src/server/k0s/survey.ts'
-import { dead, fakeMemberId, learner, view, voter } from '../../../support/views.ts'
+import { dead, fakeMemberId, learner, restarting, view, voter } from '../../../support/views.ts'
 
 const ENABLED = ['k0s', 'controller']
 const DISABLED = [...ENABLED, '--disable-components=helm,control-api']
@@ -82,6 +82,11 @@ t.test('an unresponsive controller is unverified, with an error only if its memb
   const protection = await survey(cluster)
   t.equal(formatProtection(protection), 'Protected: 1 of 3 controllers (2 unverified)')
   t.match(diagnoseProtection(protection, cluster), { length: 1, 0: { severity: 'error', message: /on b\./ } })
+})
+
+t.test('a controller that is restarting in its turn has no finding', async t => {
+  const cluster = view([local, voter('b')], restarting(voter('b')))
+  t.same(diagnoseProtection(await survey(cluster), cluster), [])
 })
 
 t.test("uses another server's most urgent report, unless it is stale or unknown", async t => {
