@@ -60,7 +60,9 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     if (force) requireAdmin(token, 'end a turn by force')
     const member = requireMember(await requireView(views), request.params.id)
     const options = { timeoutMs: reply.negotiateHoldMs(), signal: createDisconnectSignal(reply) }
-    const result = await endMaintenance({ memberId: member.id, force, holder: findSelf(token) }, options)
+    const holder = findSelf(token)
+    const user = holder ?? `token ${token.id}`
+    const result = await endMaintenance({ memberId: member.id, force, holder, user }, options)
     if (result.kind !== 'ended') throw new Problem(result.reason, result.detail)
     return reply.status(204).send()
   })

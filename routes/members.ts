@@ -1,6 +1,6 @@
 /** /v1beta1/etcd/members: lists, inspects and removes members. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { displayName } from '../src/admission/rules/quorum.ts'
+import { describeSelf } from '../src/admission/maintenance.ts'
 import type { ClusterView, ObservedMember } from '../src/admission/rules/types.ts'
 import { requireAccessToMember, requireToken } from '../src/api/plugins/auth.ts'
 import { Problem, requireMember, requireView, throwIfBlocked } from '../src/api/plugins/problems.ts'
@@ -69,7 +69,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     }
     const isSelf = token.role === 'member'
     const message = isSelf ? 'requested by the member itself' : `requested with token ${token.id}`
-    const requester = { user: isSelf ? `member ${displayName(view, member)}` : `token ${token.id}`, tokenId: token.id }
+    const requester = { user: isSelf ? describeSelf(token.node ?? token.id) : `token ${token.id}`, tokenId: token.id }
     throwIfBlocked(await removeMember(member.id, message, reply.negotiateHoldMs(), requester))
     return reply.status(204).send()
   })

@@ -2,6 +2,7 @@
 import { hexId, isOutcomeUnknown, primaryPeerUrl } from '../lib/etcd.ts'
 import type { EtcdFailure, MemberId } from '../lib/etcd.ts'
 import { poll } from '../lib/poll.ts'
+import { describeInvoker } from '../lib/privileges.ts'
 import { skipRepeats } from '../lib/progress.ts'
 import type { AdmissionContext } from './context.ts'
 import { failureToWait } from './failures.ts'
@@ -11,13 +12,14 @@ import { describeOutage } from './responses.ts'
 import { checkCaughtUp, checkMayStop, decideEnd, decideTurn } from './rules/maintenance.ts'
 import type { EndRequest, EndStart, TurnRequest } from './rules/maintenance.ts'
 import { DEFAULT_POLICY } from './rules/policy.ts'
-import { explainStaleView, ignoreMaintenance } from './rules/quorum.ts'
+import { displayName, explainStaleView, ignoreMaintenance } from './rules/quorum.ts'
 import { extendWait, findObstacle, NO_WAIT } from './rules/restart.ts'
 import type { RestartWait, WaitLimits } from './rules/restart.ts'
 import { mustWait, refuse } from './rules/types.ts'
 import type {
   ClusterView, LockValue, Maintenance, ObservedMember, Refusal, StoredMaintenance, Wait
 } from './rules/types.ts'
+import { putEvent } from './state/history.ts'
 import { tryAcquireLock } from './state/join-lock.ts'
 import type { JoinLock } from './state/join-lock.ts'
 import { deleteMaintenance, renewMaintenance, writeMaintenance } from './state/maintenance.ts'
@@ -189,7 +191,9 @@ async function takeTurn (
   const maintenance: Maintenance = first === undefined
     ? { memberId, user, reason, since: clock.date(), isRestart }
     : { memberId, user, reason: first.reason, since: first.since, repeatedAt: clock.date() }
-  const written = await writeMaintenance(store, view, maintenance, findTurnTtlMs(context))
+  const action = isRestart === true ? 'restart' : 'maintenance-begin'
+  const event = putEvent({ at: clock.date(), actor: user, action, subject: nameMember(view, memberId), reason })
+  const written = await writeMaintenance(store, view, maintenance, findTurnTtlMs(context), first ? [] : [event])
   if (!written.ok) return explainWriteFailure(written.failure)
   if (written.value === false) return LOST_RACE
   return { kind: 'begun', maintenance, leaseId: written.value.leaseId, isLeader: view.leader === memberId }
@@ -217,7 +221,11 @@ export async function endMaintenance (
     start = { modRevision: verdict.turn.modRevision }
     const blocker = request.force ? undefined : await proveCaughtUp(context, ignoreMaintenance(view), request.memberId)
     if (blocker !== undefined) return blocker
-    const deleted = await deleteMaintenance(store, verdict.turn)
+    const { memberId, force, holder, isRestart, user: actor = holder ?? describeInvoker() } = request
+    const event = { at: clock.date(), actor, subject: nameMember(view, memberId), reason: force ? 'forced' : undefined }
+    // A restart that ends its own turn adds nothing to the event of its beginning.
+    const events = isRestart === true ? [] : [putEvent({ ...event, action: 'maintenance-end' })]
+    const deleted = await deleteMaintenance(store, verdict.turn, events)
     if (deleted.ok) return deleted.value ? { kind: 'ended', hadTurn: true } : LOST_RACE
     mayHaveDeleted ||= isOutcomeUnknown(deleted.failure)
     return explainWriteFailure(deleted.failure)
@@ -238,6 +246,10 @@ async function proveCaughtUp ({ deps }: AdmissionContext, view: ClusterView, id:
 
 function findMemberById ({ members }: ClusterView, id: MemberId): ObservedMember | undefined {
   return members.find(member => member.id === id)
+}
+
+function nameMember (view: ClusterView, id: MemberId): string {
+  return displayName(view, findMemberById(view, id) ?? { id, name: '' })
 }
 
 function explainAbsence (view: ClusterView, id: MemberId): Blocker {

@@ -25,7 +25,7 @@ export const history: Benchmark<HistoryRow> = {
     const program = programs.at(-1)!
     const executable = process.env[BASELINE_VARIABLE]
     const baseline = executable === undefined ? program : { name: executable, executable }
-    const tools = await findTools(scope, program)
+    const tools = await findTools(scope, programs[0]!)
     const subject = await withProgram(program, async () => startSubject(scope, tools))
     await fillHistory(subject)
     const timeCommand = (name: string): Measurement => async () =>

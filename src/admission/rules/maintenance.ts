@@ -100,6 +100,8 @@ export interface EndRequest extends Pick<Maintenance, 'memberId' | 'isRestart'> 
   readonly force: boolean
   /** Restricts the request to the turn of this holder. */
   readonly holder?: string | undefined
+  /** For the history. Defaults to `holder`, or else to the user of this process. */
+  readonly user?: string
 }
 
 /** What an `end` knows of the moment at which it started. */

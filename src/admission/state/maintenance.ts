@@ -1,8 +1,9 @@
 /** The key that says whose turn it is to be down. */
 import { ok } from '../../lib/etcd.ts'
-import type { Compare, EtcdResult, Store } from '../../lib/etcd.ts'
+import type { Compare, EtcdResult, Op, Store } from '../../lib/etcd.ts'
 import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { ClusterView, Maintenance, StoredMaintenance } from '../rules/types.ts'
+import { commitWithEvent } from './history.ts'
 import { LOCK_KEY } from './join-lock.ts'
 
 /** Only a restart's turn has a lease. An operator's has none, because that member's host may be down for hours. */
@@ -16,7 +17,7 @@ const CALL_OPTIONS = { timeoutMs: COMMAND_TIMEOUT_MS }
  * @returns the ID of any lease, or false if one of the keys has changed
  */
 export async function writeMaintenance (
-  store: Store, view: ClusterView, maintenance: Maintenance, ttlMs: number
+  store: Store, view: ClusterView, maintenance: Maintenance, ttlMs: number, events: readonly Op[]
 ): Promise<EtcdResult<{ readonly leaseId: string | undefined } | false>> {
   const granted = maintenance.isRestart === true ? await store.leaseGrant(ttlMs, CALL_OPTIONS) : ok(undefined)
   if (!granted.ok) return granted
@@ -28,7 +29,7 @@ export async function writeMaintenance (
     { key: LOCK_KEY, createRevision: view.lock?.createRevision ?? 0n }
   ]
   const put = { op: 'put', key: MAINTENANCE_KEY, value: JSON.stringify(maintenance), leaseId } as const
-  const written = await store.txn({ compare, success: [put] }, CALL_OPTIONS)
+  const written = await store.txn({ compare, success: [put, ...events] }, CALL_OPTIONS)
   return written.ok ? ok(written.value.succeeded && { leaseId }) : written
 }
 
@@ -52,9 +53,10 @@ export async function renewMaintenance (
  * @returns false if the turn has changed since it was read
  */
 export async function deleteMaintenance (
-  store: Store, { modRevision }: StoredMaintenance
+  store: Store, { modRevision }: StoredMaintenance, events: readonly Op[]
 ): Promise<EtcdResult<boolean>> {
   const key = MAINTENANCE_KEY
-  const deleted = await store.txn({ compare: [{ key, modRevision }], success: [{ op: 'delete', key }] }, CALL_OPTIONS)
+  const success: Op[] = [{ op: 'delete', key }, ...events]
+  const deleted = await commitWithEvent(store, { compare: [{ key, modRevision }], success }, CALL_OPTIONS)
   return deleted.ok ? ok(deleted.value.succeeded) : deleted
 }

@@ -2,6 +2,7 @@ import t from 'tap'
 import type { Test } from 'tap'
 import type { EndRequest } from '../../../src/admission/rules/maintenance.ts'
 import { MAINTENANCE_KEY } from '../../../src/admission/state/maintenance.ts'
+import { describeEvent, readHistory } from '../../../src/api/status/history.ts'
 import { reportJoins } from '../../../src/api/status/report.ts'
 import type { KeyValue, MemberId, Op, Txn } from '../../../src/lib/etcd.ts'
 import { findLock, listKeys, setUp } from '../../support/admission.ts'
@@ -179,4 +180,21 @@ t.test('a turn does not hide an outage', async t => {
   fixture.cluster.noQuorum = true
   t.has(await settle(fixture, fixture.views.refresh()), { stale: true, maintenance: undefined })
   t.match(await end(fixture, m1), { reason: 'NoQuorum' })
+})
+
+t.test('the history has each turn once, and who ended an operator\'s', async t => {
+  const fixture = await setUpCluster(t)
+  await begin(fixture, m2)
+  await begin(fixture, m2, 'repeated')
+  await restart(fixture, m2)
+  await end(fixture, m2, { user: 'bob', force: true })
+  await end(fixture, m2, { user: 'carol' })
+  await restart(fixture, m3)
+  await end(fixture, m3, { isRestart: true })
+  const read = await readHistory(fixture.cluster.store, [])
+  t.same(read.ok && read.value.map(event => `${event.actor} ${describeEvent(event)}`), [
+    'root took a turn to restart m3: reboot',
+    'bob ended maintenance of m2: forced',
+    'ops began maintenance of m2: new disk'
+  ])
 })

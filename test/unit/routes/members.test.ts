@@ -1,5 +1,6 @@
 import t from 'tap'
 import type { JoinResponse, MembershipStatus } from '../../../src/api/schemas/schemas.ts'
+import { readJoinRecords } from '../../../src/api/status/history.ts'
 import { formatMemberToken } from '../../../src/api/tokens/member-secret.ts'
 import { fail, hexId, memberIdFromHex } from '../../../src/lib/etcd.ts'
 import { createTestApp } from '../../support/app.ts'
@@ -68,6 +69,17 @@ t.test('only the holder of the member secret controls a pending membership', asy
   t.match(await sendJoin(app, 'a', other, { memberSecret: fakeSecret('a') }), { status: 200, memberId })
   const takeover = await sendJoin(app, 'a', token, { memberSecret: fakeSecret('b'), waitSeconds: 0 })
   t.match(takeover, { reason: 'JoinInProgress' }, 'a different secret cannot take over the membership')
+})
+
+t.test('a member that removes itself with its secret is recorded as itself', async t => {
+  const { app, cluster, authorize } = await createTestApp(t)
+  const { memberId } = await sendJoin(app, 'a', await authorize(), { memberSecret: fakeSecret('a') })
+  const headers = { authorization: `Bearer ${formatMemberToken(memberId, fakeSecret('a'))}`, prefer: 'wait=30' }
+  const removal = app.inject({ method: 'DELETE', url: `${MEMBERS_PATH}/${memberId}`, headers })
+  await cluster.clock.advance(3_000)
+  t.equal((await removal).statusCode, 204)
+  t.match(await readJoinRecords(cluster.store),
+    { value: [{ removedBy: /^member a$/, message: 'requested by the member itself' }] })
 })
 
 t.test('a 503 for a removal says if etcd may have applied it', async t => {

@@ -6,6 +6,7 @@ import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
+import { readEvents } from '../../../../src/admission/state/history.ts'
 import { ok } from '../../../../src/lib/etcd.ts'
 import type { Store } from '../../../../src/lib/etcd.ts'
 import { deliverFenceNotice } from '../../../../src/member/fencing/client.ts'
@@ -90,6 +91,17 @@ t.test('a record that a client has deleted or replaced with an older one is rest
     await syncFenceState(memberDir, restored, store)
     t.match(await readFenceState(store, 'b', ca.cert), { value: { records: [record] } })
   }
+})
+
+t.test('an undone fence enters the history once its cluster runs again', async t => {
+  const unfenced = { ...member, clusterId: 'b' }
+  const memberDir = await createMember(new MemberDir(scratchDirectory(t)), unfenced)
+  const record = { ...signRecord(notice, { peerUrls: [], servers: [] }, ca.key), unfencedBy: 'carol@m1' }
+  await saveRecords(memberDir, unfenced, [record])
+  const store = createStore({})
+  for (let sync = 0; sync < 2; sync++) await syncFenceState(memberDir, unfenced, store)
+  const event = { at: notice.issuedAt, action: 'unfence', actor: 'carol@m1', subject: 'a', reason: undefined }
+  t.strictSame(await readEvents(store), ok([event]))
 })
 
 t.test('a rejoin does not carry the records of the loser into the winner', async t => {
