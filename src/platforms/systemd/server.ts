@@ -57,7 +57,7 @@ import { recordLocalAccessFlags } from './steps/record-flags.ts'
 import { planService } from './steps/service.ts'
 import type { ServicePlan, ServiceSpec } from './steps/service.ts'
 import { planTurnUnit } from './steps/turn-unit.ts'
-import { verifyServerStep } from './steps/verify-server.ts'
+import { describeReadyServer, verifyServerStep } from './steps/verify-server.ts'
 import { readServiceState } from './systemctl.ts'
 import { configPath, SERVICE_MEMBER_DIR, SERVICE_USER, SERVICES } from './units.ts'
 import { waitForService } from './wait.ts'
@@ -497,7 +497,7 @@ async function summarize (dataDir: string, { k0s }: Pick<ServeFlags, 'k0s'>): Pr
   return asServerOwner(dataDir, async () => {
     const server = await readServerFile(dataDir)
     if (server === undefined) return 'The join API is ready.'
-    const status = `The join API is ready at ${server.url}.`
+    const status = describeReadyServer(server)
     if (k0s !== undefined) {
       return `${status} Install Lockkeeper on every controller, then run ` +
         '`lockkeeper doctor`. Create tokens as usual: `k0s token create --role controller`.'

@@ -2,7 +2,10 @@
 import { verifyStep } from '../../../cluster/plan/transaction.ts'
 import type { Step } from '../../../cluster/plan/transaction.ts'
 import { errorCode } from '../../../lib/errors.ts'
+import { urlHost, urlPort } from '../../../lib/net.ts'
+import { isOwnAddress } from '../../../member/identity/addresses.ts'
 import type { Readiness } from '../../../server/health.ts'
+import type { ServerFile } from '../../../server/server-file.ts'
 import { SERVICES } from '../units.ts'
 import { waitForService } from '../wait.ts'
 import type { ServiceWatch } from '../wait.ts'
@@ -37,4 +40,14 @@ export function verifyServerStep ({ checkReady, confirmQuorum, newMember }: Serv
     }
     if (samples.at(-1)?.isEtcdSlow === true) onEvent({ kind: 'warning', code: 'QuorumUnknown', message: SLOW_WARNING })
   })
+}
+
+/** Says where a verified server is ready. The check was local, so it shows nothing about an external URL. */
+export function describeReadyServer (server: Pick<ServerFile, 'url' | 'localUrl' | 'caFile' | 'overrides'>): string {
+  const { url, localUrl, caFile, overrides } = server
+  // On k0s without a load balancer, the external URL is this server's own.
+  const isOwnUrl = isOwnAddress(urlHost(url)) && urlPort(url) === urlPort(localUrl)
+  if (url !== overrides['external-url'] || isOwnUrl) return `The join API is ready at ${url} (CA: ${caFile}).`
+  return `The join API is ready at ${localUrl} (CA: ${caFile}). To check its external URL ${url}, run ` +
+    '`lockkeeper doctor`.'
 }

@@ -3,6 +3,7 @@ import type { Test } from 'tap'
 import type { PlanEvent } from '../../../../src/cluster/plan/context.ts'
 import { applyStep, runTransaction } from '../../../../src/cluster/plan/transaction.ts'
 import { LockkeeperError } from '../../../../src/lib/errors.ts'
+import { describeReadyServer } from '../../../../src/platforms/systemd/steps/verify-server.ts'
 import type * as VerifyServer from '../../../../src/platforms/systemd/steps/verify-server.ts'
 import type { Check } from '../../../../src/platforms/systemd/wait.ts'
 import type { Readiness } from '../../../../src/server/health.ts'
@@ -54,4 +55,11 @@ t.test('a slow etcd never causes a rollback, and passes only with a confirmed qu
     'a server that never responds': [{ samples: [SILENT], hasQuorum: true }, 'rolled back']
   }
   for (const [name, [scenario, outcome]] of Object.entries(cases)) t.equal(await install(t, scenario), outcome, name)
+})
+
+t.test('the summary has the CA, and calls no external URL ready', async t => {
+  const server = { url: 'https://10.0.0.1:9443', localUrl: 'https://127.0.0.1:9443', caFile: '/ca.crt', overrides: {} }
+  t.match(describeReadyServer(server), 'ready at https://10.0.0.1:9443 (CA: /ca.crt)')
+  const balanced = { ...server, url: 'https://lb:443', overrides: { 'external-url': 'https://lb:443' } }
+  t.match(describeReadyServer(balanced), /ready at https:\/\/127\.0\.0\.1:9443 \(CA: .*lb:443, run `lockkeeper doctor`/)
 })
