@@ -265,6 +265,7 @@ function toObservedMember (
     hasExpiredCertificate: observation.probe.hasExpiredCertificate,
     isUnreachableLocally: observation.probe.isUnreachableLocally,
     resolvesToLoopback: observation.probe.resolvesToLoopback,
+    lookupFailure: observation.probe.lookupFailure,
     isClientPortClosed: observation.probe.isClientPortClosed,
     responseMs: observation.probe.responseMs,
     roundTripMs: observation.probe.roundTripMs,

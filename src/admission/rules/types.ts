@@ -1,4 +1,5 @@
 /** The admission data model: the members' observed health, and the state that Lockkeeper stores in etcd. */
+import type { LookupFailure } from '../../lib/dial.ts'
 import type { KeyValue, Member, MemberId } from '../../lib/etcd.ts'
 import type { ReasonCode, RetryableReason } from '../../lib/reasons.ts'
 
@@ -74,6 +75,8 @@ export interface Probe {
   readonly isUnreachableLocally?: boolean | undefined
   /** Set if no connection reaches the peer URL, and this host resolves its name to loopback. */
   readonly resolvesToLoopback?: boolean | undefined
+  /** Set if no connection was attempted, because this host did not resolve the peer URL's name. */
+  readonly lookupFailure?: LookupFailure | undefined
   /** How long the peer port took to respond, including the time to connect. */
   readonly responseMs?: number | undefined
   /** Like `responseMs`, for a request that does not wait for the disk. It may be set although the probe failed. */
@@ -171,6 +174,10 @@ export interface LockValue extends JoinerIdentity {
   readonly since: string
   /** A promotion blocker that only the lock holder can observe. */
   readonly message?: string | undefined
+  /** Set if the holder is removing the member. For display only. */
+  readonly isRemoval?: boolean
+  /** See {@link QueueEntry}. */
+  readonly isIdle?: boolean | undefined
 }
 
 interface LockState {
@@ -185,6 +192,8 @@ export interface QueueEntry extends Omit<Owner, 'secretHash'> {
   readonly replica: string
   /** An RFC 3339 timestamp, for display only. */
   readonly since: string
+  /** Set while the joiner has stopped asking, for display only. It keeps its position until the lease expires. */
+  readonly isIdle?: boolean | undefined
   readonly createRevision: bigint
   readonly leaseId: string
 }

@@ -66,6 +66,8 @@ export const parseLockValue = createParser<LockValue>({
     secretHash: STRING,
     memberId: UINT64,
     message: STRING,
+    isRemoval: BOOLEAN,
+    isIdle: BOOLEAN,
     operation: { enum: ['defrag', 'maintenance'] }
   }
 })

@@ -21,6 +21,7 @@ const CUT_OFF_HINT = 'Several peer URLs are unreachable from this host, so check
 /** Debian and Ubuntu resolve a host's own name to 127.0.1.1, where its member does not listen. */
 const LOOPBACK_HINT = 'This host resolves the name in that URL to loopback. Give the name its network address in ' +
   '/etc/hosts, and run `sync`. If cloud-init has `manage_etc_hosts` set, change its template too.'
+const DNS_HINT = 'Check this host\'s name servers, or add the name to /etc/hosts.'
 const PEER_URL_RUNBOOK = 'See "A peer URL is unreachable" in docs/runbooks.md.'
 /** k0s's peer certificate lacks 127.0.0.1. */
 const K0S_NAT_HINT = 'If only other hosts can reach that URL, as behind NAT, follow "A controller is behind NAT" in ' +
@@ -86,10 +87,14 @@ function diagnoseMissingVoter (
     return createFinding('MemberSlow', describeSlowVoter(view, voter) + cleanupSuffix, SLOW_HINT + impact)
   }
   if (voter.health === 'stalled') return diagnoseStall(voter)
+  const quorumHint = lacksQuorum(view) ? ` ${NO_QUORUM_HINT}` : ''
+  if (voter.lookupFailure === 'failed' || voter.lookupFailure === 'timeout') {
+    const message = `${label} may be running: this host got no DNS answer in time for ${voter.peerUrls.join(', ')}.`
+    return createFinding('MemberUnreachable', message + cleanupSuffix, DNS_HINT + impact + quorumHint)
+  }
   if (servesClients(voter)) return diagnosePeerUrl(view, voter)
   // Use the ID, because the name is chosen by the joiner and is not safe to paste into a shell.
   const removeCommand = `\`lockkeeper member remove ${hexId(voter.id)}\``
-  const quorumHint = lacksQuorum(view) ? ` ${NO_QUORUM_HINT}` : ''
   if (voter.peer === 'foreign') {
     const remediation = view.stale
       ? `Start the missing voters with their original data; none can rejoin without quorum.${quorumHint}`

@@ -18,7 +18,6 @@ import type { EtcdCredentials } from '../../etcd/client/endpoint.ts'
 import { inspectEtcdProcesses } from '../../etcd/local/processes.ts'
 import { createEtcdHttpClient, unverifiedPayload, verifiedPayload } from '../../etcd/probe/http-client.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from '../../etcd/probe/http-client.ts'
-import { resolveHost } from '../../lib/dns.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { listHosts } from '../../lib/net.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
@@ -219,17 +218,16 @@ async function gatherMemberFacts (
   const downgrade = member.ready ? await peerHttp.get(peerUrl, '/downgrade/enabled', READ_TIMEOUT_MS) : undefined
   return {
     name: formatMember(member),
-    unresolvedHost: await findUnresolvedHost(member),
+    unresolvedHost: findUnresolvedHost(member),
     isDowngrading: verifiedPayload(downgrade)?.text === 'true',
     clockSkewMs: estimateClockSkewMs(peerResponse, sentAtMs, receivedAtMs),
     hasRoleMismatch: !member.isLearner && metrics?.isLearner === true
   }
 }
 
-async function findUnresolvedHost ({ isLearner, peer, peerUrls }: ObservedMember): Promise<string | undefined> {
-  if (isLearner || peer !== 'unreachable') return undefined
-  const [host] = listHosts(peerUrls)
-  return host !== undefined && (await resolveHost(host)).length === 0 ? host : undefined
+/** A lookup that is only slow shows nothing about the name. */
+function findUnresolvedHost ({ isLearner, lookupFailure, peerUrls }: ObservedMember): string | undefined {
+  return isLearner || lookupFailure === undefined || lookupFailure === 'timeout' ? undefined : listHosts(peerUrls)[0]
 }
 
 /**

@@ -9,7 +9,7 @@ import { dial } from '../../lib/dial.ts'
 /** The connection is attempted in the last part of the request's timeout, so that it does not prolong the probe. */
 const DIAL_SHARE = 0.25
 
-export interface PeerPortTiming extends Pick<Probe, 'peerFailure' | 'responseMs'> {
+export interface PeerPortTiming extends Pick<Probe, 'peerFailure' | 'lookupFailure' | 'responseMs'> {
   /** Set if there was no response, and a connection was refused or could not be made. */
   readonly hasDialFailed?: boolean
 }
@@ -30,9 +30,9 @@ export async function timePeerPort (
   cancelDial()
   if (isResponsive) return { responseMs: systemClock.now() - sentAtMs }
 
-  const { port } = await (overdueDial ?? dialPeer())
+  const { port, lookupFailure } = await (overdueDial ?? dialPeer())
   if (port === 'closed') return { peerFailure: 'refused', hasDialFailed: true }
-  if (port === 'unknown') return { hasDialFailed: true }
+  if (port === 'unknown') return { hasDialFailed: true, lookupFailure }
   // A proxy accepts connections too, but closes them at once if etcd is down.
   return overdueDial === undefined ? {} : { peerFailure: 'stalled' }
 }

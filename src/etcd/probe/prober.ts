@@ -246,6 +246,7 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
     isClientPortClosed: responses.isClientPortClosed,
     isUnreachableLocally: responses.isUnreachableLocally,
     resolvesToLoopback: responses.resolvesToLoopback,
+    lookupFailure: responses.lookupFailure,
     lacksLease: knowsLease(responses.lease, canVerify) === false,
     // The metric came with learners, in etcd 3.4.
     connectedPeers: release.supportsLearners === false ? undefined : connectedPeers,

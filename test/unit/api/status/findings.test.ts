@@ -159,3 +159,15 @@ t.test('a missing link is reported only once both members have had time to conne
   t.same(listCodes(unlinked(4_999)), [])
   t.same(listCodes(unlinked(5_000)), ['PeersDisconnected'])
 })
+
+t.test('a voter whose name gets no DNS answer is not offered for removal', async t => {
+  for (const lookupFailure of ['timeout', 'failed'] as const) {
+    for (const absent of [unreachable(m3), { ...following(m3, m1), ready: false, peer: 'unreachable' } as const]) {
+      const findings = collectFindings(view([m1, m2, { ...absent, lookupFailure }]), policy)
+      t.match(findings, [{ code: 'MemberUnreachable', message: 'DNS', remediation: 'name servers' }])
+      t.notMatch(JSON.stringify(findings), /member (remove|update)/)
+    }
+  }
+  const findings = collectFindings(view([m1, m2, { ...unreachable(m3), lookupFailure: 'not-found' }]), policy)
+  t.match(findings, [{ remediation: 'member remove' }], 'a name may have gone with its host')
+})

@@ -4,6 +4,7 @@ import type { AddressInfo, Server } from 'node:net'
 import t from 'tap'
 import { timePeerPort } from '../../../../src/etcd/probe/peer-timing.ts'
 import type { Teardown } from '../../../support/etcd.ts'
+import { disableDns } from '../../../support/no-dns.ts'
 
 /** A privileged port, which no other test can bind. */
 const closedUrl = 'https://127.0.0.1:1'
@@ -31,4 +32,10 @@ t.test('a request that fails at once is explained only by a refused connection',
 
 t.test('a response is timed', async t => {
   t.strictSame(Object.keys(await timePeerPort(closedUrl, Promise.resolve(true), 60_000)), ['responseMs'])
+})
+
+t.test('a lookup that outlasts the probe is reported', async t => {
+  disableDns(t, 'timeout')
+  const timing = await timePeerPort('https://m1:2380', Promise.resolve(false), 40)
+  t.strictSame(timing, { hasDialFailed: true, lookupFailure: 'timeout' })
 })
