@@ -262,7 +262,7 @@ async function requestEviction (
 export async function tryLockForRemoval (
   { deps, policy, replicaId }: AdmissionContext, member: ObservedMember
 ): Promise<EtcdResult<JoinLock | undefined>> {
-  const holder = { node: member.name, peerAddress: primaryPeerUrl(member), memberId: member.id }
+  const holder = { node: member.name, peerAddress: primaryPeerUrl(member), memberId: member.id, isRemoval: true }
   return tryAcquireLock(deps, { ...holder, replica: replicaId, since: deps.clock.date() }, policy().lockTtlMs)
 }
 

@@ -19,7 +19,7 @@ import type { ClusterView, Pause, Refusal, ReplicaInfo, ReplicaReport, Wait } fr
 import { setPause } from './state/pause.ts'
 import { createQueue } from './state/queue.ts'
 import { registerReplica } from './state/replicas.ts'
-import { startViewCache } from './view.ts'
+import { followViews, startViewCache } from './view.ts'
 import type { LocalKnowledge, ViewCache } from './view.ts'
 
 /** An ongoing outage is logged repeatedly, because its cause may change. */
@@ -72,7 +72,9 @@ export async function startAdmission (
   views.onRefresh(() => { void registration.restoreIfDeleted(views.latest()) })
   const reconciler = startReconciler(context)
   const cleanup = startCleanup(context)
-  const gatekeeper = createGatekeeper(context, reconciler, createQueue(deps, policy, replica.id))
+  const queue = createQueue(deps, policy, replica.id)
+  followViews(views, queue.markIdle)
+  const gatekeeper = createGatekeeper(context, reconciler, queue)
   const closed = new AbortController()
 
   /** Otherwise the caller's next request could be answered from a view that predates its change. */

@@ -1,6 +1,7 @@
 /** Chooses the next step for a database that is full, or almost. The alerts in alerts.yml apply the same rule. */
-import { missingVoters } from './quorum.ts'
-import type { ClusterView, MemberStatus } from './types.ts'
+import { hexId } from '../../lib/etcd.ts'
+import { displayName, isInMaintenance, missingVoters } from './quorum.ts'
+import type { ClusterView, MemberStatus, ObservedMember } from './types.ts'
 
 /** It is below the fraction at which `defrag` clears the alarm, so that advice to defragment has a margin. */
 const QUOTA_USAGE_THRESHOLD = 0.8
@@ -19,7 +20,16 @@ export function adviseOnFullDatabase (view: ClusterView): string {
   const step = staysFull
     ? 'delete any keys that you do not need, and run `lockkeeper defrag --compact`, which discards the history'
     : 'run `lockkeeper defrag`'
-  return missingVoters(view).length === 0
+  const prerequisites = new Set(missingVoters(view).flatMap(voter => listStepsToReturn(view, voter)))
+  return prerequisites.size === 0
     ? `To make room, ${step}`
-    : `Defragmenting needs every voter, so first start or remove each that is missing. Then ${step}`
+    : `Defragmenting needs every voter, so first ${[...prerequisites].join(', and ')}. Then ${step}`
+}
+
+/** A voter in its turn counts as missing even while it runs. */
+function listStepsToReturn (view: ClusterView, voter: ObservedMember): string[] {
+  const start = 'start or remove each that is missing'
+  if (!isInMaintenance(view, voter)) return [start]
+  if (view.maintenance?.isRestart === true) return [`wait for the restart of ${displayName(view, voter)}`]
+  return [...voter.ready ? [] : [start], `run \`lockkeeper maintenance end ${hexId(voter.id)}\``]
 }

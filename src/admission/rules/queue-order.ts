@@ -1,13 +1,9 @@
 /** Defines the order of the queue, and which of its entries are reported as waiting. */
 import { isPending } from '../../lib/etcd.ts'
-import { parseTimestamp } from '../../lib/timestamp.ts'
 import { summarizeFailedJoins } from './ownership.ts'
 import { normalizePeerUrl } from './peer-url.ts'
 import { displayName, findMembershipLock } from './quorum.ts'
-import type { ClusterView, JoinerIdentity, QueueEntry } from './types.ts'
-
-/** Entries that are written at the same moment may be stored in another order than that of their timestamps. */
-const ARRIVAL_TOLERANCE_MS = 100
+import type { ClusterView, JoinerIdentity } from './types.ts'
 
 interface QueueRank {
   readonly tokenId?: string | undefined
@@ -44,20 +40,6 @@ export function countWaiting (view: ClusterView): number {
 function filterWaiting<Entry extends Joiner> (view: ClusterView, entries: readonly Entry[]): Entry[] {
   const isAdmitted = createAdmittedFilter(view)
   return entries.filter(entry => !ownsJoinLock(view, entry) && !isAdmitted(entry))
-}
-
-/**
- * Reports whether a joiner that came later has been let ahead of this one, which had then stopped asking or had failed
- * joins. Compares timestamps of different servers, so it is for display only.
- */
-export function wasOvertaken (view: ClusterView, { since }: Pick<QueueEntry, 'since'>): boolean {
-  const lock = findMembershipLock(view)
-  const holderEntry = view.queue.find(entry => ownsJoinLock(view, entry))
-  // Once its member is added, the holder has a join record.
-  const holderSince = lock?.memberId === undefined ? holderEntry?.since ?? lock?.since : undefined
-  const arrivals = [holderSince, ...[...view.records.values()].map(({ requestedAt }) => requestedAt)]
-  const sinceMs = parseTimestamp(since) ?? Infinity
-  return arrivals.some(arrival => (parseTimestamp(arrival) ?? -Infinity) > sinceMs + ARRIVAL_TOLERANCE_MS)
 }
 
 /** Reports whether the join lock is held on behalf of the joiner. */

@@ -2,7 +2,7 @@
 import { hexId, isPending, isStarted } from '../../lib/etcd.ts'
 import type { Member } from '../../lib/etcd.ts'
 import { explainForeignLearner, explainNoContact, explainOtherService } from './diagnosis.ts'
-import { isExternalLearner } from './ownership.ts'
+import { findPendingOwner, isExternalLearner } from './ownership.ts'
 import { mustWait } from './types.ts'
 import type { ClusterView, LockValue, ObservedMember, Wait } from './types.ts'
 
@@ -249,7 +249,10 @@ export function findMembershipLock ({ lock }: ClusterView): LockValue | undefine
 
 /** Returns a member's name, if known. An unstarted member has none in etcd, so this falls back to its join record. */
 export function findName (view: ClusterView, { id, name }: Pick<Member, 'id' | 'name'>): string | undefined {
-  return name || view.records.get(id)?.node
+  if (name !== '') return name
+  const member = view.members.find(candidate => candidate.id === id)
+  // The record is written only after the member has been added.
+  return (view.records.get(id) ?? (member && findPendingOwner(view, member)))?.node
 }
 
 /** Returns a member's name, or its ID if {@link findName} finds none. */

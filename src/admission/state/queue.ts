@@ -1,8 +1,8 @@
 /**
  * The queue of waiting joiners. It provides fairness only; safety comes from the join lock.
  *
- * Each joiner has one leased key, which is written once and renewed by the joiner's retries. Writes happen in the
- * background and never delay a response.
+ * Each joiner has one leased key, which the joiner's retries renew. Writes happen in the background and never delay a
+ * response.
  *
  * Entries are ordered by their token's number of failed joins, then by create revision, so all replicas agree on the
  * order. With plain FIFO, one token could block admission for hours by queuing joiners that never start.
@@ -35,10 +35,14 @@ const HEAD_START_MS = QUEUED_RETRY_AFTER_SECONDS * 1_000 + 1_000
 const K0S_HEAD_START_MS = 500
 /** Keeps many abandoned entries from blocking the queue. By default, a cluster has no room for more joiners. */
 const MAX_HEAD_STARTS = 6
+/** A joiner that obeys Retry-After would have sent several requests in this time. */
+const IDLE_AFTER_MS = 5_000
 
 export interface JoinQueue {
   /** Registers an open request without enqueuing its joiner. Call `detach` on the result when the request completes. */
   attach: (request: JoinRequest) => Waiter
+  /** Marks the entries of this replica's joiners that have stopped asking, and unmarks those that are back. */
+  markIdle: (view: ClusterView) => Promise<void>
 }
 
 /** An open request's handle on the queue. */
@@ -70,6 +74,8 @@ interface CachedEntry extends QueuedJoiner {
   readonly cachedAtMs: number
   /** When this replica last renewed the lease. */
   renewedAtMs: number
+  /** When the joiner's last request to this replica ended. Unset if there was none, or once it counts as idle. */
+  askedAtMs?: number | undefined
 }
 
 /** This replica's copy of the queue. All maps are indexed by etcd key. */
@@ -92,8 +98,8 @@ interface QueueState {
 export function decodeQueueEntry ({ key, value, createRevision, leaseId }: KeyValue): QueueEntry | undefined {
   const entry = parseLockValue(value)
   if (entry === undefined) return undefined
-  const { node, peerAddress, tokenId, replica, since } = entry
-  return { key, node, peerAddress, tokenId, replica, since, createRevision, leaseId }
+  const { node, peerAddress, tokenId, replica, since, isIdle } = entry
+  return { key, node, peerAddress, tokenId, replica, since, isIdle, createRevision, leaseId }
 }
 
 /** Creates a server replica's client for the shared queue. */
@@ -108,7 +114,22 @@ export function createQueue (deps: AdmissionDeps, policy: () => Policy, replicaI
     lastSyncMs: -Infinity,
     lastWriteFailureMs: -Infinity
   }
-  return { attach: request => attach(state, request) }
+  return { attach: request => attach(state, request), markIdle: async view => markIdle(state, view) }
+}
+
+/** The mark is stored, because only this replica sees the requests, and every replica reports the queue. */
+async function markIdle ({ deps, entries, openRequests }: QueueState, view: ClusterView): Promise<void> {
+  for (const { key, createRevision, leaseId, ...stored } of view.queue) {
+    const entry = entries.get(key)
+    const askedAtMs = openRequests.has(key) ? deps.clock.now() : entry?.askedAtMs
+    if (entry === undefined || askedAtMs === undefined) continue
+    const isIdle = deps.clock.now() - askedAtMs >= IDLE_AFTER_MS
+    // The joiner may have moved to another replica, which then has the last word.
+    if (isIdle) entry.askedAtMs = undefined
+    if (isIdle === (stored.isIdle ?? false)) continue
+    const put = { op: 'put', key, value: JSON.stringify({ ...stored, isIdle }), leaseId } as const
+    await deps.store.txn({ compare: [{ key, createRevision }], success: [put] }, { timeoutMs: WRITE_TIMEOUT_MS })
+  }
 }
 
 function attach (state: QueueState, request: JoinRequest): Waiter {
@@ -159,6 +180,8 @@ function attach (state: QueueState, request: JoinRequest): Waiter {
       const remaining = (openRequests.get(key) ?? 1) - 1
       if (remaining > 0) openRequests.set(key, remaining)
       else openRequests.delete(key)
+      const entry = entries.get(key)
+      if (entry !== undefined) entry.askedAtMs = state.deps.clock.now()
     }
   }
 }
@@ -223,7 +246,7 @@ async function createEntry (state: QueueState, key: string, request: JoinRequest
   const { clock, store } = deps
   const joiner = { node: request.node, peerAddress: request.peerAddress, tokenId: request.token?.id }
   pendingWrites.set(key, joiner)
-  const renewedAtMs = clock.now()
+  const times = { renewedAtMs: clock.now(), askedAtMs: clock.now() }
   const granted = await store.leaseGrant(policy().queueTtlMs, { timeoutMs: WRITE_TIMEOUT_MS })
   const written = granted.ok ? await putIfAbsent(state, key, request, granted.value) : granted
   // The joiner may have been admitted or refused while the write was in flight.
@@ -231,7 +254,7 @@ async function createEntry (state: QueueState, key: string, request: JoinRequest
   pendingWrites.delete(key)
   if (granted.ok && written.ok && written.value.succeeded && !wasDequeued) {
     const createRevision = written.value.revision
-    entries.set(key, { ...joiner, leaseId: granted.value, createRevision, cachedAtMs: clock.now(), renewedAtMs })
+    entries.set(key, { ...joiner, leaseId: granted.value, createRevision, cachedAtMs: clock.now(), ...times })
     return
   }
 
@@ -241,7 +264,7 @@ async function createEntry (state: QueueState, key: string, request: JoinRequest
   if (existing !== undefined) {
     // The joiner is already queued, typically through another replica, and retains that position.
     const { leaseId, createRevision } = existing
-    entries.set(key, { ...joiner, leaseId, createRevision, cachedAtMs: clock.now(), renewedAtMs })
+    entries.set(key, { ...joiner, leaseId, createRevision, cachedAtMs: clock.now(), ...times })
   } else if (!wasDequeued) {
     state.lastWriteFailureMs = clock.now()
   }

@@ -88,14 +88,24 @@ function describeAdmission (view: ClusterView, { blocker, findings, lock }: Admi
   if (blocker === null) return findings.length === 0 ? 'Ready to admit new members.' : 'Admission is open.'
   if (view.stale) return 'Admission is blocked.'
   const [pending] = pendingMembers(view)
+  const otherChange = describeOtherChange(view)
+  if (blocker.reason === 'JoinInProgress' && otherChange !== undefined) {
+    return `${otherChange} New joiners will be queued.`
+  }
   if (blocker.reason !== 'JoinInProgress') {
-    const isJoining = pending !== undefined || lock !== null
+    const isJoining = otherChange === undefined && (pending !== undefined || lock !== null)
     return isJoining ? 'Admission is blocked. An earlier join is in progress.' : 'Admission is blocked.'
   }
   const isStuck = pending?.isLearner === false || findings.some(({ code }) => code === 'LearnerStuck')
   return pending !== undefined && isStuck
     ? `Admission is blocked: the join of ${displayName(view, pending)} is stuck.`
     : 'A join is in progress. New joiners will be queued.'
+}
+
+/** Returns a sentence if the join lock is held for a removal or a turn, which block joiners as a join does. */
+export function describeOtherChange ({ lock }: ClusterView): string | undefined {
+  if (lock?.value.isRemoval === true) return `${lock.value.node || 'A member'} is being removed.`
+  return lock?.value.operation === 'maintenance' ? `${lock.value.node} is taking its turn to go down.` : undefined
 }
 
 /** Lists the errors first. */

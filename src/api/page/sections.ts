@@ -13,10 +13,9 @@ import type {
 import { formatReplacementTime } from '../status/countdowns.ts'
 import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
-import { formatMaintenance } from '../status/maintenance.ts'
 import { reportAdmission, reportJoins, reportMembers } from '../status/report.ts'
 import type { ProtectionReport } from '../status/report.ts'
-import { renderMessage, renderSummary } from './banner.ts'
+import { describeOtherChange, renderMessage, renderSummary } from './banner.ts'
 import { isolateValues, renderText } from './text.ts'
 
 const MAX_RECENT_JOINS = 12
@@ -61,9 +60,11 @@ export function renderSections (
 function renderQuorumBar ({ members, quorum, failureTolerance, stale }: MembershipStatus): string {
   const voterCount = members.filter(({ role }) => role === 'voter').length
   const readyCount = quorum + failureTolerance
+  const hasTurn = members.some(({ maintenance }) => maintenance !== undefined)
   const width = 100 / Math.max(1, voterCount)
   const segments = Array.from({ length: voterCount }, (_, index) => {
-    const state = index < readyCount ? 'ready' : 'not-ready'
+    const unready = index === readyCount && hasTurn ? 'away' : 'not-ready'
+    const state = index < readyCount ? 'ready' : unready
     return html`<rect class="${state}" x="${index * width + 0.6}%" y="6" width="${width - 1.2}%" height="12" rx="3"/>`
   })
   const marker = html`<line x1="${quorum * width}%" x2="${quorum * width}%" y1="0" y2="24"/>`
@@ -81,11 +82,15 @@ const HEALTH_LABELS = {
   stalled: 'stalled',
   down: 'down',
   unreachable: 'unreachable',
-  unstarted: 'not started'
+  unstarted: 'not started',
+  away: 'down as planned'
 } as const
 
-function renderTurn (turn: MaintenanceStatus): string {
-  return html`<p>${turn.restart ? 'restarting' : 'in maintenance'} !${renderText(formatMaintenance(turn))}</p>`
+type ShownHealth = keyof typeof HEALTH_LABELS
+
+function renderTurn ({ restart, since, user, reason }: MaintenanceStatus): string {
+  const state = restart ? 'restarting' : 'in maintenance'
+  return html`<p>${state} for !${renderElapsed(since)}, by !${renderText(user)}: !${renderText(reason)}</p>`
 }
 
 function renderMembers (view: ClusterView, { members }: MembershipStatus): string {
@@ -100,10 +105,9 @@ function renderMembers (view: ClusterView, { members }: MembershipStatus): strin
       member.raftLag === null || member.raftLag < 100 ? '' : `${member.raftLag} entries behind`
     ]
     const { certificateExpiresAt: expiresAt, maintenance } = member
-    const isLeaderless = view.members.some(other => hexId(other.id) === member.id && reportsNoLeader(other))
-    const health = member.health === 'reachable' && isLeaderless ? 'leaderless' : member.health
+    const health = chooseHealth(view, member)
     return html`<li class="${health} ${member.role}">
-  !${renderMemberIcon(member, percent)}
+  !${renderMemberIcon(member, health, percent)}
   <div>
     <h3>!${renderText(member.name)}</h3>
     <p>${role}, ${HEALTH_LABELS[health]}${percent === undefined ? '' : `, ${percent}% caught up`}</p>
@@ -116,18 +120,25 @@ function renderMembers (view: ClusterView, { members }: MembershipStatus): strin
   })}</ul>`
 }
 
+function chooseHealth (view: ClusterView, { id, health, maintenance }: MemberSummary): ShownHealth {
+  if (maintenance !== undefined && (health === 'down' || health === 'unreachable')) return 'away'
+  const isLeaderless = view.members.some(member => hexId(member.id) === id && reportsNoLeader(member))
+  return health === 'reachable' && isLeaderless ? 'leaderless' : health
+}
+
 function formatDatabaseSize ({ dbSize, dbSizeQuota }: MemberSummary): string {
   if (dbSize === null) return ''
   return dbSizeQuota === null ? formatSize(dbSize) : `${formatSize(dbSize)} of ${formatSize(dbSizeQuota)}`
 }
 
 /** Renders a ring that is full for a voter, shows progress for a learner, and is crossed out if it is down. */
-function renderMemberIcon ({ role, health }: MemberSummary, percent: number | undefined): string {
+function renderMemberIcon ({ role }: MemberSummary, health: ShownHealth, percent: number | undefined): string {
   const filled = role === 'voter' ? 100 : percent ?? 0
   const ring = 'cx="20" cy="20" r="16"'
   let center = ''
   if (health === 'down') center = '<path d="M14 14l12 12M26 14 14 26"/>'
   else if (health === 'unreachable') center = '<path d="M13 20h14"/>'
+  else if (health === 'away') center = '<path d="M16 13v14M24 13v14"/>'
   else if (health === 'slow' || health === 'stalled') center = '<path d="M20 11v9h7"/>'
   else if (role === 'voter') center = '<circle class="dot" cx="20" cy="20" r="7"/>'
   return html`<svg viewBox="0 0 40 40" aria-hidden="true">
@@ -163,10 +174,12 @@ function renderReplacements (replacements: AdmissionStatus['replacements']): str
 }
 
 function renderCurrentJoin (view: ClusterView, lock: AdmissionStatus['lock']): string {
+  const otherChange = describeOtherChange(view)
+  if (otherChange !== undefined) return html`<p>!${renderText(otherChange)}</p>`
   const [pending] = pendingMembers(view)
   const node = pending === undefined ? lock?.node : displayName(view, pending)
   if (node === undefined) return html`<p class="empty">No join in progress.</p>`
-  // The lock names a member that is not pending during a removal, and just after a promotion.
+  // The lock names a member that is not pending just after a promotion, and while an older server removes it.
   if (pending === undefined && lock?.memberId !== null) return html`<p>!${renderText(node)} is joining or leaving.</p>`
   const record = pending === undefined ? undefined : view.records.get(pending.id)
   const since = record?.addedAt ?? lock?.since ?? ''

@@ -30,6 +30,7 @@ export function isolateValues (view: ClusterView): ClusterView {
     records: new Map([...records].map(([id, record]) => [id, isolateNode(record)])),
     lock: lock && { ...lock, value: isolateNode(lock.value) },
     queue: queue.map(isolateNode),
+    pendingOwner: view.pendingOwner && isolateNode(view.pendingOwner),
     blockedJoiners: blockedJoiners.map(isolateNode),
     pause: pause && isolateNote(pause),
     maintenance: maintenance && isolateNote(maintenance)

@@ -36,6 +36,6 @@ export function diagnoseMaintenance (view: ClusterView, nowMs: number): Finding[
     const message = `${label} is in maintenance, and counts as down until that ends.`
     return [createFinding('MemberInMaintenance', message, remediation)]
   }
-  const message = `${label} has been in maintenance for over an hour, ${formatMaintenance(maintenance)}.`
+  const message = `${label} has been in maintenance for over an hour, by ${maintenance.user}: ${maintenance.reason}.`
   return [createFinding('MaintenanceOverdue', message, remediation)]
 }

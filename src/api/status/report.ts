@@ -1,7 +1,7 @@
 /** Converts a cluster view into the status reports shared by the API, the CLI and the status page. */
 import { estimateWaitSeconds, medianPhasesMs, remainingStabilizationMs } from '../../admission/rules/estimate.ts'
 import type { Policy } from '../../admission/rules/policy.ts'
-import { listWaiting, wasOvertaken } from '../../admission/rules/queue-order.ts'
+import { listWaiting } from '../../admission/rules/queue-order.ts'
 import {
   assessQuorum, displayName, explainPending, findMembershipLock, LOADING_MESSAGE, pendingMembers, quorum, readyVoters,
   voters
@@ -102,7 +102,7 @@ export function reportAdmission (
   const stabilizationMs = remainingStabilizationMs(view, nowMs)
   // A joiner with an open request would have the lock by now. Those in the queue are asleep, or have given up.
   const isIdle = blocker === undefined && stabilizationMs === 0
-  const advancing = queue.filter(entry => !wasOvertaken(view, entry))
+  const advancing = queue.filter(entry => entry.isIdle !== true)
   const estimate = (entry: QueueEntry): number | undefined => {
     const position = advancing.indexOf(entry)
     return isIdle || position === -1 ? undefined : estimateWaitSeconds(view, policy, position, nowMs)

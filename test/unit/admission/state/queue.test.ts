@@ -289,3 +289,23 @@ t.test('bounds lease calls by the queue limit when 1,000 joiners poll', async t 
   }
   t.equal(countLeaseCalls() - before, policy.maxQueueLength + 1, 'one grant per entry and one lock keep-alive')
 })
+
+t.test('every replica sees that a joiner has stopped asking, and that it is back', async t => {
+  const { cluster, join } = await setUp(t)
+  const other = await setUp(t, { cluster, replicaId: 'r2' })
+  const readQueue = (): unknown => other.views.latest()?.queue.map(({ node, isIdle }) => [node, isIdle === true])
+  join('a')
+  await cluster.clock.advance(100)
+  join('leaves', { holdMs: 0 })
+  await cluster.clock.advance(100)
+  join('stays', { holdMs: 60_000 })
+  await cluster.clock.advance(3_000)
+  t.same(readQueue(), [['leaves', false], ['stays', false]])
+  await cluster.clock.advance(5_000)
+  t.same(readQueue(), [['leaves', true], ['stays', false]])
+  other.join('leaves', { holdMs: 60_000 })
+  await cluster.clock.advance(3_000)
+  t.same(readQueue(), [['leaves', false], ['stays', false]], 'it has kept its position')
+  await cluster.clock.advance(10_000)
+  t.same(readQueue(), [['leaves', false], ['stays', false]], 'its first replica does not mark it again')
+})

@@ -4,7 +4,7 @@ import type { ClusterView } from '../../../../src/admission/rules/types.ts'
 import { renderOutage } from '../../../../src/api/page/banner.ts'
 import { renderSections } from '../../../../src/api/page/sections.ts'
 import {
-  dead, fakeMemberId, lockHeldFor, policy, records, unreachable, unstarted, view, voter
+  dead, fakeMemberId, inMaintenance, lockHeldFor, policy, records, unreachable, unstarted, view, voter
 } from '../../../support/views.ts'
 
 const m1 = voter('m1')
@@ -88,21 +88,51 @@ t.test('a queued joiner has an estimate only while something other than itself d
   t.match(render(view(threeVoters, { queue, pause: { user: '', reason: '', since: '' } })), 'no estimate')
 })
 
-t.test('a joiner that a later one has overtaken gets no countdown, and delays no other', async t => {
-  const at = (second: number): string => new Date(second * 1_000).toISOString()
-  const entry = (node: string, second: number) =>
-    ({ node, peerAddress: '', replica: '', since: at(second), key: node, createRevision: BigInt(second), leaseId: '1' })
-  const members = [...threeVoters, unstarted('n', { observedForMs: 0 })]
-  const joining = { lock: lockHeldFor('n'), records: records({ n: { requestedAt: at(2) } }) }
-  const render = (...queue: ClusterView['queue']): unknown =>
-    renderSections(view(members, { ...joining, queue }), policy).admission?.match(/no estimate|about \d+ s/g)
-  const [countdown] = render(entry('live', 3)) as string[]
+t.test('a joiner that has stopped asking gets no countdown, and delays no other', async t => {
+  const entry = (node: string, position: bigint, isIdle = false) =>
+    ({ node, peerAddress: '', replica: '', since: '', key: node, createRevision: position, leaseId: '1', isIdle })
+  const joining = { lock: lockHeldFor('n'), records: records({ n: {} }) }
+  const render = (...queue: ClusterView['queue']): unknown => {
+    const { admission } = renderSections(view([m1, unstarted('n')], { ...joining, queue }), policy)
+    return admission?.match(/no estimate|about \d+ s/g)
+  }
+  const [countdown] = render(entry('live', 3n)) as string[]
   t.match(countdown, /^about/)
-  t.same(render(entry('gone', 1), entry('live', 3)), ['no estimate', countdown])
+  t.same(render(entry('gone', 1n, true), entry('live', 3n)), ['no estimate', countdown])
+  t.same(render(entry('live', 3n), entry('gone', 4n, true)), [countdown, 'no estimate'], 'also if it is last')
+})
 
-  const lock = { value: { node: 'n', peerAddress: 'https://n:2380', replica: '', since: at(2) }, createRevision: 2n }
-  t.match(renderSections(view(threeVoters, { lock, queue: [entry('gone', 1)] }), policy).admission, 'no estimate',
-    'before the member is added')
+t.test('a removal or a turn is not called a join', async t => {
+  const { value } = lockHeldFor('m3')
+  const cases = [
+    [{ ...value, memberId: m3.id, isRemoval: true }, 'm3 is being removed.'],
+    [{ ...value, operation: 'maintenance' }, 'm3 is taking its turn to go down.']
+  ] as const
+  for (const [held, sentence] of cases) {
+    const lock = { value: held, createRevision: 5n }
+    t.match(renderSections(view(threeVoters, { lock }), policy), { summary: sentence, admission: sentence })
+    const pause = { user: 'me', reason: 'an upgrade', since: '' }
+    t.notMatch(renderSections(view(threeVoters, { lock, pause }), policy).summary, 'join is in progress')
+  }
+})
+
+t.test('a new learner has its name before its record is written', async t => {
+  const lock = lockHeldFor('n')
+  t.match(renderSections(view([m1, unstarted('n')], { lock, pendingOwner: lock.value }), policy),
+    { members: '<h3>n</h3>', admission: '<h3>n</h3>' })
+  const other = lockHeldFor('other').value
+  t.notMatch(renderSections(view([m1, unstarted('n')], { pendingOwner: other }), policy).members, 'other')
+})
+
+t.test('a member that is down in its turn does not look crashed, and its time is an age', async t => {
+  const since = new Date().toISOString()
+  for (const absent of [dead(m3), unreachable(m3)]) {
+    const { members } = renderSections(view([m1, m2, absent], inMaintenance(m3, since)), policy)
+    t.match(members, /class="away voter".*down as planned.*in maintenance for <time datetime="[^"]+"><\/time>, by ops/s)
+    t.notMatch(members, /class="(down|unreachable|not-ready)/)
+  }
+  const withCrash = view([m1, dead(m2), dead(m3)], inMaintenance(m3, since))
+  t.match(renderSections(withCrash, policy).members, 'class="down voter"')
 })
 
 t.test('a join shows that its member is gone', async t => {

@@ -4,8 +4,9 @@ import type { MemberStatus, ObservedMember } from '../../../../src/admission/rul
 import { renderSections } from '../../../../src/api/page/sections.ts'
 import { diagnoseDatabases } from '../../../../src/api/status/database.ts'
 import { registerClusterMetrics } from '../../../../src/api/status/metrics.ts'
+import { adviseOnFullDatabase } from '../../../../src/admission/rules/database.ts'
 import { reportAdmission, reportMembers } from '../../../../src/api/status/report.ts'
-import { dead, policy, view, voter } from '../../../support/views.ts'
+import { dead, inMaintenance, policy, view, voter } from '../../../support/views.ts'
 
 const MB = 1e6
 const DEFRAG = /^To make room, run `lockkeeper defrag`\./
@@ -82,4 +83,13 @@ t.test('the report, the page and the metrics have what is known of each database
     'lockkeeper_member_db_size_in_use_bytes{member="m2"} 10000000',
     'lockkeeper_member_db_quota_bytes{member="m1"} 100000000'
   ])
+})
+
+t.test('a full database during a turn is not answered by starting a member that runs', async t => {
+  const [m1, m2, m3] = [voter('m1'), voter('m2'), voter('m3')]
+  const turn = inMaintenance(m3)
+  t.match(adviseOnFullDatabase(view([m1, m2, m3], turn)), /so first run `lockkeeper maintenance end \w+`\. Then run/)
+  t.match(adviseOnFullDatabase(view([m1, m2, dead(m3)], turn)), /first start or remove .*, and run `.*maintenance end/)
+  const restart = { maintenance: { ...turn.maintenance!, isRestart: true } }
+  t.match(adviseOnFullDatabase(view([m1, m2, dead(m3)], restart)), 'so first wait for the restart of m3. Then')
 })
