@@ -36,7 +36,8 @@ t.test('the reports show its true health, and a lower tolerance', async t => {
 
 t.test('the page and the metrics say who is in maintenance, since when and why', async t => {
   const cluster = view([m1, m2, dead(m3)], { maintenance: { ...turn.maintenance!, reason: '<b>"disk"' } })
-  t.match(renderSections(cluster, policy).members, 'in maintenance since 2027-01-01T12:00:00Z, by ops@m1: &#60;b')
+  t.match(renderSections(cluster, policy).members,
+    /in maintenance for <time datetime="2027-01-01T12:00:00[^"]*"><\/time>, by ops@m1: &#60;b/)
   const metrics = await scrape(cluster)
   t.match(metrics, 'lockkeeper_members_in_maintenance{role="voter",health="down"} 1\n')
   t.match(metrics, 'start_timestamp_seconds{member="m3",user="ops@m1",reason="<b>\\"disk\\""} 1798804800\n')
