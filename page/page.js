@@ -16,7 +16,7 @@ const TICK_MS = 500
 /** How long a signed-in tab shows a notice. */
 const NOTICE_MS = 15_000
 
-const SECTION_IDS = ['admission', 'members', 'joins', 'servers']
+const SECTION_IDS = ['admission', 'members', 'history', 'servers']
 const TOKEN_PATTERN = /(?<![a-z0-9])[a-z0-9]{6}\.[a-z0-9]{16}(?![a-z0-9])/
 const NO_RESPONSE = 'The server does not respond.'
 

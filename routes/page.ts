@@ -8,6 +8,7 @@ import { PAGE_CSP, PAGE_HTML } from '../src/api/page/shell.ts'
 import { createEventStreamHandler } from '../src/api/plugins/event-stream.ts'
 import { PAGE_LIMIT } from '../src/api/plugins/rate-limit.ts'
 import { trackUnrotatedClients } from '../src/api/status/client-certificates/findings.ts'
+import { trackEvents } from '../src/api/status/history.ts'
 
 /** Follows the sections in every snapshot. The page shows nothing as current that a recent heartbeat does not list. */
 interface Heartbeat {
@@ -30,14 +31,15 @@ const routes: FastifyPluginAsync = async app => {
     .send(PAGE_HTML))
 
   const listClientFindings = trackUnrotatedClients(cluster.store)
+  const listEvents = trackEvents(cluster.store)
   const streamSections = createEventStreamHandler(app, () => {
     // A later snapshot gets the result. Waiting for a hung etcd would make this server look hung too.
     void views.recent()
     const view = views.ageMs() > MAX_VIEW_AGE_MS ? undefined : views.latest()
     const sections = view === undefined
       ? { summary: renderOutage(describeOutage(views)) }
-      : renderSections(
-          view, cluster.policy(), app.reportProtection?.(view), app.hasSplitBrain?.(), listClientFindings(view))
+      : renderSections(view, cluster.policy(), app.reportProtection?.(view), app.hasSplitBrain?.(),
+          listClientFindings(view), listEvents())
     const viewAgeMs = view === undefined ? 0 : Math.round(views.ageMs())
     const heartbeat: Heartbeat = { nowMs: Date.now(), viewAgeMs, current: Object.keys(sections) }
     return { ...sections, 'page-heartbeat': heartbeat }

@@ -30,8 +30,8 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       summary: 'Resume admission',
       response: { 204: NoContent }
     }
-  }, async (_request, reply) => {
-    throwIfBlocked(await app.joinServices.admission.setPause(undefined))
+  }, async (request, reply) => {
+    throwIfBlocked(await app.joinServices.admission.setPause(undefined, `token ${requireToken(request).id}`))
     return reply.status(204).send()
   })
 }

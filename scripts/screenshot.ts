@@ -53,7 +53,7 @@ async function saveScreenshot (t: Teardown): Promise<void> {
   // A learner is promoted within a second, which is too soon for a screenshot. Render a copy that cannot change.
   const still = await browser.newPage({ ...PAGE_OPTIONS, deviceScaleFactor: 1.5, javaScriptEnabled: false })
   await still.setContent(`<!doctype html>${html.replace(/<noscript>.*<\/noscript>/s, '')}`)
-  const history = await still.locator('section:has(#joins)').boundingBox()
+  const history = await still.locator('section:has(#history)').boundingBox()
   const clip = { x: 0, y: 0, ...PAGE_OPTIONS.viewport, ...history && { height: Math.floor(history.y) - 1 } }
   await mkdir(dirname(OUTPUT), { recursive: true })
   await still.screenshot({ path: OUTPUT, fullPage: true, clip })

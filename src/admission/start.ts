@@ -51,7 +51,7 @@ export interface AdmissionService {
   /** Cancels the queued and unstarted joins of a revoked token. */
   cancelJoins: (tokenId: string) => Promise<boolean>
   /** Pauses admission on all replicas, or resumes it if `pause` is undefined. Returns undefined on success. */
-  setPause: (pause: Pause | undefined) => Promise<Wait | undefined>
+  setPause: (pause: Pause | undefined, actor?: string) => Promise<Wait | undefined>
   /** Shares a report with the other replicas. Best effort: call it periodically. */
   publishReport: (report: ReplicaReport) => Promise<void>
   /** Stops background work, releases the join lock and deregisters the replica. Call `gatekeeper.drain` first. */
@@ -99,7 +99,7 @@ export async function startAdmission (
     beginMaintenance: async (request, options) => refreshAfter(beginMaintenance(context, request, options)),
     endMaintenance: async (request, options) => refreshAfter(endMaintenance(context, request, options)),
     cancelJoins: async tokenId => cancelJoins(context, [tokenId]),
-    setPause: async pause => refreshAfter(setPause(deps.store, pause)),
+    setPause: async (pause, actor) => refreshAfter(setPause(deps.store, pause, actor)),
     publishReport: async report => registration.publishReport(report, views.latest()),
     async close () {
       closed.abort()

@@ -7,7 +7,7 @@ import type { Clock } from './clock.ts'
  * A caller never shares a read that is already running, so the result reflects every write that preceded its call.
  */
 export function coalesceReads<T> (
-  read: () => Promise<T>, minIntervalMs: number, clock: Clock, signal: AbortSignal
+  read: () => Promise<T>, minIntervalMs: number, clock: Clock, signal?: AbortSignal
 ): () => Promise<T> {
   let running: Promise<T> | undefined
   let queued: Promise<T> | undefined

@@ -1,24 +1,25 @@
 /** Renders the sections of the status page. The `html` tag escapes every `${value}`; `!${value}` inserts raw HTML. */
 import { html } from 'ghtml'
-import { timeBetweenMs } from '../../admission/rules/estimate.ts'
 import type { Policy } from '../../admission/rules/policy.ts'
 import { displayName, pendingMembers, reportsNoLeader } from '../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
-import { formatExpiry, formatSeconds } from '../../lib/duration.ts'
+import type { HistoryEvent } from '../../admission/state/history.ts'
+import { formatExpiry } from '../../lib/duration.ts'
 import { hexId } from '../../lib/etcd.ts'
 import { formatSize } from '../../lib/size.ts'
 import type {
-  AdmissionStatus, JoinHistoryEntry, MaintenanceStatus, MembershipStatus, MemberSummary
+  AdmissionStatus, MaintenanceStatus, MembershipStatus, MemberSummary
 } from '../schemas/schemas.ts'
 import { formatReplacementTime } from '../status/countdowns.ts'
 import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
-import { reportAdmission, reportJoins, reportMembers } from '../status/report.ts'
+import { describeEvent, mergeHistory } from '../status/history.ts'
+import { reportAdmission, reportMembers } from '../status/report.ts'
 import type { ProtectionReport } from '../status/report.ts'
 import { describeOtherChange, renderMessage, renderSummary } from './banner.ts'
-import { isolateValues, renderText } from './text.ts'
+import { isolateEvent, isolateValues, renderText } from './text.ts'
 
-const MAX_RECENT_JOINS = 12
+const MAX_EVENTS = 20
 const SPLIT_BRAIN = createFinding(
   'SplitBrain',
   'Clients may reach two clusters (split brain). This page shows only one of them.',
@@ -30,14 +31,14 @@ interface Sections {
   readonly summary: string
   readonly members?: string
   readonly admission?: string
-  readonly joins?: string
+  readonly history?: string
   readonly servers?: string
 }
 
 /** Renders the sections for which a view has current data. In a stale view, only the probes are current. */
 export function renderSections (
   clusterView: ClusterView, policy: Policy, protection?: ProtectionReport, hasSplitBrain = false,
-  clientFindings: readonly Finding[] = []
+  clientFindings: readonly Finding[] = [], events: readonly HistoryEvent[] = []
 ): Sections {
   const view = isolateValues(clusterView)
   const membership = reportMembers(view)
@@ -51,7 +52,7 @@ export function renderSections (
   return {
     ...probed,
     admission: renderAdmission(view, admission),
-    joins: renderJoins(view),
+    history: renderHistory(clusterView, events),
     servers: renderServers(admission)
   }
 }
@@ -215,74 +216,16 @@ function renderElapsed (since: string): string {
   return html`<time datetime="${since}"></time>`
 }
 
-/** Keyed by phase name, which is also the CSS class of the phase's bar segment. */
-const PHASE_LABELS = {
-  queued: 'queued for',
-  starting: 'started after',
-  syncing: 'caught up in',
-  evicted: 'evicted after'
-} as const
-
-interface JoinPhase {
-  readonly name: keyof typeof PHASE_LABELS
-  /** Zero if the phase has not finished. */
-  readonly durationMs: number
-}
-
-/** Renders a table of joins with a timeline for each. The longest join that did not fail determines the scale. */
-function renderJoins (view: ClusterView): string {
-  const joins = reportJoins(view).joins.slice(0, MAX_RECENT_JOINS)
-  const memberIds = new Set(view.members.map(({ id }) => hexId(id)))
-  if (joins.length === 0) return html`<p class="empty">No joins yet.</p>`
-  const durationsMs = joins
-    .filter(({ evictedAt }) => evictedAt === undefined)
-    .map(join => splitIntoPhases(join).reduce((sum, { durationMs }) => sum + durationMs, 0))
-  const fullWidthMs = Math.max(1, ...durationsMs)
+function renderHistory ({ records, members }: ClusterView, stored: readonly HistoryEvent[]): string {
+  const events = mergeHistory(stored, [...records.values()], members)
+  if (events.length === 0) return html`<p class="empty">No events yet.</p>`
+  const rows = events.slice(0, MAX_EVENTS).map(isolateEvent).map(event => html`<tr>
+<th scope="row">!${renderText(event.actor)}</th><td>!${renderText(describeEvent(event))}</td>
+<td><time datetime="${event.at}" data-ago></time></td></tr>`)
   return html`<table>
-<thead><tr><th scope="col">Node</th><th scope="col">Result</th><th scope="col">Time</th></tr></thead>
-<tbody>!${joins.map(join => renderJoinRow(join, memberIds.has(join.memberId), fullWidthMs))}</tbody></table>`
-}
-
-function renderJoinRow (join: JoinHistoryEntry, isMember: boolean, fullWidthMs: number): string {
-  const phases = splitIntoPhases(join)
-  let x = 0
-  const segments = phases.map(({ name, durationMs }) => {
-    const width = Math.min(100 - x, durationMs / fullWidthMs * 100)
-    const segment = html`<rect class="${name}" x="${x}%" width="${width}%" height="8"/>`
-    x += width
-    return segment
-  })
-  const timings = phases
-    .filter(({ durationMs }) => durationMs >= 50)
-    .map(({ name, durationMs }) => `${PHASE_LABELS[name]} ${formatSeconds(durationMs)}`)
-  const changedAt = join.removedAt ?? join.evictedAt ?? join.promotedAt ?? join.addedAt
-  return html`<tr><th scope="row">!${renderText(join.node)}</th>
-<td>
-  <svg aria-hidden="true" width="100%" height="8">!${segments}</svg>
-  <p>!${renderMessage(formatOutcome(join, isMember))}</p><p class="details">${timings.join(', ')}</p>
-</td>
-<td><time datetime="${changedAt}" data-ago></time></td></tr>`
-}
-
-function splitIntoPhases ({ requestedAt, addedAt, startedAt, promotedAt, evictedAt }: JoinHistoryEntry): JoinPhase[] {
-  return [
-    { name: 'queued', durationMs: timeBetweenMs(requestedAt, addedAt) ?? 0 },
-    { name: 'starting', durationMs: timeBetweenMs(addedAt, startedAt) ?? 0 },
-    { name: 'syncing', durationMs: timeBetweenMs(startedAt, promotedAt) ?? 0 },
-    { name: 'evicted', durationMs: timeBetweenMs(startedAt ?? addedAt, evictedAt) ?? 0 }
-  ]
-}
-
-function formatOutcome (join: JoinHistoryEntry, isMember: boolean): string {
-  const { promotedAt, evictedAt, evictingAt, removedAt, removedBy, message, origin } = join
-  const suffix = origin === 'adopted' ? ' (added externally)' : ''
-  const requester = removedBy === undefined ? '' : ` by ${removedBy}`
-  if (removedAt !== undefined) return `removed${requester}: ${message ?? 'unreachable'}`
-  const departure = isMember ? '' : '; no longer a member'
-  if (promotedAt !== undefined) return `promoted to voter${suffix}${departure}`
-  const isEvicted = evictedAt !== undefined || evictingAt !== undefined
-  if (!isEvicted) return isMember ? `in progress${suffix}` : `admitted${suffix}${departure}`
-  return message === undefined ? `evicted${suffix}` : `evicted${requester}: ${message}${suffix}`
+<thead><tr><th scope="col">Who</th><th scope="col">What</th><th scope="col">Time</th></tr></thead>
+<tbody>!${rows}</tbody></table>
+!${events.length > MAX_EVENTS ? '<p class="details">For older events, run <code>lockkeeper history</code>.</p>' : ''}`
 }
 
 function renderServers ({ replicas }: AdmissionStatus): string {

@@ -30,7 +30,7 @@ const BANNERS = Object.entries({
 }).map(([name, content]) => html`<template id="banner-${name}">!${content}</template>`)
 
 /** Admission comes first, because it is short and a phone shows one column. */
-const CARDS = Object.entries({ admission: 'Admission', members: 'Members', joins: 'Recent joins', servers: 'Servers' })
+const CARDS = Object.entries({ admission: 'Admission', members: 'Members', history: 'History', servers: 'Servers' })
   .map(([id, title]) => html`<section aria-labelledby="${id}-title">
   <div class="card-header"><h2 id="${id}-title">${title}</h2><p id="${id}-age" class="age"></p></div>
   <div id="${id}"></div>

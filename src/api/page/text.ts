@@ -1,6 +1,7 @@
 /** Renders text that others chose, in any script, so that it is legible and cannot reorder what is around it. */
 import { html } from 'ghtml'
 import type { ClusterView } from '../../admission/rules/types.ts'
+import type { HistoryEvent } from '../../admission/state/history.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 
 /** The blocks whose letters run from right to left, such as Hebrew and Arabic. */
@@ -35,6 +36,11 @@ export function isolateValues (view: ClusterView): ClusterView {
     pause: pause && isolateNote(pause),
     maintenance: maintenance && isolateNote(maintenance)
   }
+}
+
+/** Marks the values in an event, as {@link isolateValues} does. */
+export function isolateEvent ({ actor, subject, reason, ...event }: HistoryEvent): HistoryEvent {
+  return { ...event, actor: isolate(actor), subject: isolate(subject), reason: reason && isolate(reason) }
 }
 
 function isolate (value: string): string {

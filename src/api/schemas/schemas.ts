@@ -10,6 +10,7 @@ import { MAX_NODE_LENGTH } from '../../admission/rules/peer-url.ts'
 import type { Policy } from '../../admission/rules/policy.ts'
 import { QUORUM_STATES } from '../../admission/rules/quorum.ts'
 import { HEALTH_STATES } from '../../admission/rules/types.ts'
+import { ACTIONS } from '../../admission/state/history.ts'
 import { MAX_NOTE_LENGTH } from '../../config/parse.ts'
 import { TERMS } from '../../etcd/client-terms.ts'
 import type { ReasonCode } from '../../lib/reasons.ts'
@@ -459,8 +460,16 @@ export const JoinHistoryEntry = Type.Object({
 export type JoinHistoryEntry = Static<typeof JoinHistoryEntry>
 
 export const JoinHistory = Type.Object({
-  joins: readonlyArray(JoinHistoryEntry, { description: 'The join records, newest first' })
-}, { title: 'JoinHistory', description: 'The past joins and removals' })
+  joins: readonlyArray(JoinHistoryEntry, { description: 'The join records, newest first' }),
+  events: readonlyArray(Type.Object({
+    at: Timestamp,
+    actor: Type.String({ description: 'A user and host, a token, a member, or the policy that acted' }),
+    action: Type.String({ description: `A stable code. More may be added to these: ${ACTIONS.join(', ')}` }),
+    subject: Type.String({ description: 'What the action applied to. Empty for the whole cluster' }),
+    reason: optional(Text),
+    message: Type.String({ description: 'The action, its subject and its reason in words' })
+  }, { title: 'HistoryEvent' }), { description: 'The last 100 events of each action, newest first' })
+}, { title: 'JoinHistory', description: 'Who has changed the cluster, and the past joins and removals' })
 export type JoinHistory = Static<typeof JoinHistory>
 
 // Tokens

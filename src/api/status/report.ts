@@ -173,7 +173,7 @@ function findLikelyCause (view: ClusterView, pending: ObservedMember): string | 
 }
 
 /** Returns the records of joins and removals, newest first, without their secret hashes. */
-export function reportJoins (view: ClusterView): JoinHistory {
+export function reportJoins (view: ClusterView): Pick<JoinHistory, 'joins'> {
   const isRemovalPending = ({ memberId, removedAt }: JoinRecord): boolean =>
     removedAt !== undefined && view.members.some(({ id }) => id === memberId)
   const pendingIds = new Set(pendingMembers(view).map(({ id }) => id))

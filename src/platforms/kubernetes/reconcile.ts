@@ -176,7 +176,8 @@ async function publishToken (
 
 async function storeChartSettings (context: PodContext, { store }: EtcdConnection): Promise<boolean> {
   const [copy] = await readSavedSettings(context.memberDir)
-  const { ok } = await updateSettings(store, stored => ({ ...stored, ...listChartSettings(context) }), copy)
+  const fromChart = listChartSettings(context)
+  const { ok } = await updateSettings(store, stored => ({ ...stored, ...fromChart }), copy, 'the Helm chart')
   return ok
 }
 

@@ -68,7 +68,7 @@ async function pause (admission: AdmissionService, reason: unknown): Promise<voi
 }
 
 async function resume (admission: AdmissionService): Promise<void> {
-  throwIfBlocked(await admission.setPause(undefined))
+  throwIfBlocked(await admission.setPause(undefined, `application@${hostname()}`))
 }
 
 /** A cached view may lack the member of which an event has just told the application. */

@@ -95,5 +95,5 @@ await t.test('after `rotate-ca finish`, a new link signs in, and the first membe
   t.equal(await acceptCertificate(page), fingerprint)
   await waitForPage(page, { state: 'signed-out', notice: /revoked/ })
   await submitToken(page, link)
-  t.match((await waitForPage(page, LIVE)).text, 'No joins yet')
+  t.notMatch((await waitForPage(page, { ...LIVE, text: /finished the rotation/ })).text, 'joined')
 })

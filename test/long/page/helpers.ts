@@ -17,7 +17,7 @@ const LAYOUTS = [['narrow', NARROW, 'dark'], ['wide', WIDE, 'light']] as const
 
 export const WAIT_OPTIONS = { timeout: 60_000 }
 export const WRONG_TOKEN = 'abcdef.0123456789abcdef'
-export const ALL_SECTIONS = ['admission', 'members', 'joins', 'servers']
+export const ALL_SECTIONS = ['admission', 'members', 'history', 'servers']
 
 export interface PageContent {
   readonly state: 'live' | 'stale' | 'signed-out'

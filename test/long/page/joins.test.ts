@@ -50,13 +50,13 @@ t.test('follows a join without layout shifts, and shows that the node has left',
   await waitForPage(page, { summary: /A join is in progress/, text: /cp-2\s+joining for \d+ s/ })
   await etcd.release()
   await joiner.waitForEvent('voter')
-  const joined = await waitForPage(page, { text: /ready: 2 of 2.*promoted to voter/s })
+  const joined = await waitForPage(page, { text: /ready: 2 of 2.*token \w{6}\s+cp-2 joined/s })
   t.notMatch(joined.text, 'no longer a member')
   t.ok(await page.evaluate<number>('shifts') < 0.1, 'cumulative layout shift is rated good (web.dev/cls)')
   await reviewPage(t, page, 'joined')
 
   t.match(await lockkeeper('leave', ...flags), { code: 0 })
-  await waitForPage(page, { text: /ready: 1 of 1.*promoted to voter; no longer a member/s })
+  await waitForPage(page, { text: /ready: 1 of 1.*@\S+\s+removed cp-2.*cp-2 joined/s })
   await reviewPage(t, page, 'left')
 })
 

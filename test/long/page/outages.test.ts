@@ -66,7 +66,7 @@ t.test('frozen members make the status unknown although the server runs, also af
 
   await page.reload()
   const reloaded = await waitForPage(page, { ...UNKNOWN, summary: /cannot read from etcd/ })
-  t.notMatch(reloaded.text, /Members|Recent joins/, 'there are no empty cards')
+  t.notMatch(reloaded.text, /Members|History/, 'there are no empty cards')
   await reviewPage(t, page, 'etcd-frozen-reloaded')
 
   for (const member of cluster.members) member.thaw()

@@ -1,5 +1,6 @@
 import t from 'tap'
 import { RECORDS_PREFIX } from '../../../src/admission/state/records.ts'
+import type { JoinHistory } from '../../../src/api/schemas/schemas.ts'
 import { hexId } from '../../../src/lib/etcd.ts'
 import { createTestApp } from '../../support/app.ts'
 import { buildJoinRequest, PAUSE_PATH } from '../../support/requests.ts'
@@ -37,6 +38,23 @@ t.test('a response carries only the fields of its schema, whatever an etcd clien
   const { joins } = (await app.inject({ url: '/v1beta1/admission/history', headers })).json<{ joins: object[] }>()
   t.same(joins.map(Object.keys).flat().sort(), ['addedAt', 'durationMs', 'memberId', 'node', 'origin', 'peerAddress'])
   t.match(await app.inject({ url: '/v1beta1/admission', headers }), { statusCode: 200 })
+})
+
+t.test('the history names the token of each change at once, and needs no quorum', async t => {
+  const { app, cluster, authorize } = await createTestApp(t)
+  const headers = await authorize({ role: 'admin' })
+  const actor = `token ${headers.authorization.slice('Bearer '.length).split('.')[0]!}`
+  await app.inject({ method: 'PUT', url: PAUSE_PATH, headers, payload: { reason: 'an upgrade' } })
+  await app.inject({ method: 'DELETE', url: PAUSE_PATH, headers })
+  const listOwn = async (): Promise<string[]> => {
+    const { events } = (await app.inject({ url: '/v1beta1/admission/history', headers })).json<JoinHistory>()
+    return events.filter(event => event.actor === actor).map(({ message }) => message).sort()
+  }
+  const expected = ['paused admission: an upgrade', 'resumed admission']
+  t.same(await listOwn(), expected)
+  cluster.noQuorum = true
+  await cluster.clock.advance(8_000)
+  t.same(await listOwn(), expected)
 })
 
 t.test('the status shows a pause and a resumption at once, even during a join', async t => {

@@ -7,6 +7,7 @@ import {
   dead, fakeMemberId, inMaintenance, lockHeldFor, policy, records, unreachable, unstarted, view, voter
 } from '../../../support/views.ts'
 
+const AT = '2027-01-09T02:11:40.000Z'
 const m1 = voter('m1')
 const m2 = voter('m2')
 const m3 = voter('m3')
@@ -136,16 +137,28 @@ t.test('a member that is down in its turn does not look crashed, and its time is
 })
 
 t.test('a join shows that its member is gone', async t => {
-  const history = { records: records({ m3: { promotedAt: '' } }) }
-  t.match(renderSections(view([m1, m2], history), policy).joins, 'promoted to voter; no longer a member')
-  t.notMatch(renderSections(view(threeVoters, history), policy).joins, 'no longer')
+  const history = { records: records({ m3: { promotedAt: AT } }) }
+  t.match(renderSections(view([m1, m2], history), policy).history, 'm3 joined: no longer a member')
+  t.notMatch(renderSections(view(threeVoters, history), policy).history, 'no longer')
+})
+
+t.test('the history shows the newest events, and names the command for the rest', async t => {
+  const render = (count: number): string | undefined => {
+    const events = Array.from({ length: count }, (_, index) =>
+      ({ at: new Date(index).toISOString(), actor: 'bob@m1', action: 'defrag', subject: `m${index}` }) as const)
+    return renderSections(view(threeVoters), policy, undefined, false, [], events).history
+  }
+  t.match(render(0), 'No events yet')
+  t.notMatch(render(20), 'lockkeeper history')
+  t.match(render(21), /bob@m1.*defragmented m20<.*defragmented m1<.*lockkeeper history/s)
+  t.notMatch(render(21), 'defragmented m0')
 })
 
 t.test('escapes untrusted strings in both text and attributes', async t => {
   const name = '"\' onload=alert(1) `><img src=x onerror=alert(1)>'
   const hostile = { node: name, peerAddress: name, replica: name, since: name }
   const clusterView = view([voter(name, { peerUrls: [name], version: name }), dead(voter(name)), unstarted('n')], {
-    records: records({ [name]: { message: name, addedAt: name, evictedAt: name }, n: { node: name, addedAt: name } }),
+    records: records({ [name]: { tokenId: name, addedAt: name, promotedAt: AT }, n: { node: name, addedAt: name } }),
     lock: { value: { ...hostile, memberId: fakeMemberId('n'), message: name }, createRevision: 5n },
     queue: [{ ...hostile, key: name, createRevision: 6n, leaseId: '1' }],
     replicas: [{ id: name, address: name, version: name, caFingerprint: name }],

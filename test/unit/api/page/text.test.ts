@@ -25,13 +25,13 @@ t.test('each right-to-left value has its own direction, wherever it is shown', a
   const entry = { node: HEBREW, peerAddress: '', replica: '', since: '' }
   const sections = renderSections(view([voter('m1'), voter('m2'), dead(voter(PERSIAN))], {
     pause: { user: 'علی', reason: HEBREW, since: '' },
-    records: records({ [PERSIAN]: { promotedAt: '' } }),
+    records: records({ [PERSIAN]: { promotedAt: '2027-01-09T02:11:40.000Z' } }),
     queue: [{ ...entry, key: 'a', createRevision: 1n, leaseId: '1' }]
   }), policy)
   t.match(sections.summary, `paused by <bdi>علی</bdi>: <bdi>${HEBREW}</bdi>.`)
   t.match(sections.summary, `<bdi>${PERSIAN}</bdi> (`)
   t.match(sections.members, `<h3><bdi>${PERSIAN}</bdi></h3>`)
-  t.match(sections.joins, `<bdi>${PERSIAN}</bdi>`)
+  t.match(sections.history, `<bdi>${PERSIAN}</bdi>`)
   t.match(sections.admission, `<span><bdi>${HEBREW}</bdi></span>`)
   t.notMatch(Object.values(sections).join(), /[\u2068\u2069]|\\u206/, 'no mark is left')
 })
