@@ -28,6 +28,7 @@ spec:
         # k0sctl rewrites the k0s unit from this list. To disable other components too, separate them with commas.
         - --disable-components=control-api
       # Hooks run as the SSH user, on all controllers in parallel.
+      # Before 0.32, k0sctl gives them a terminal that it does not show. Without stdin, Lockkeeper never prompts.
       hooks: &lockkeeper-hooks
         install:
           before:
@@ -36,11 +37,11 @@ spec:
             # The hook fails first if the start guard or a lack of quorum would cause that, and data could be lost.
             # It cannot foresee k0s's own errors: a misspelt value in installFlags still loses the data, as on plain k0s.
             # k0sctl prints a failed command in full, but shortens its error.
-            - "sudo /opt/lockkeeper/lockkeeper install server --k0s # run this on the host to see the whole error"
+            - "sudo /opt/lockkeeper/lockkeeper install server --k0s < /dev/null # run this on the host to see the whole error"
         apply:
           after:
             # Installs, upgrades or repairs Lockkeeper on existing controllers. Skips a host that was just reset.
-            - test ! -d /opt/lockkeeper || sudo /opt/lockkeeper/lockkeeper install server --k0s
+            - test ! -d /opt/lockkeeper || sudo /opt/lockkeeper/lockkeeper install server --k0s < /dev/null
         reset:
           after:
             - test ! -f /etc/systemd/system/lockkeeper.service || sudo /usr/local/bin/lockkeeper uninstall server --yes

@@ -80,5 +80,5 @@ jobs:
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends strace
       - name: Install Ansible and cloud-init
         if: matrix.suite == 'install'
-        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends ansible-core cloud-init
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends ansible-core openssh-server cloud-init
       - run: sudo --preserve-env env "PATH=$PATH" npm run test:long ${{ matrix.suite }}

@@ -43,7 +43,7 @@ jobs:
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends nftables
       - name: Install Ansible
         if: matrix.suite == 'rotation'
-        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends ansible-core
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends ansible-core openssh-server
       - name: Install strace
         if: matrix.suite == 'soak'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends strace

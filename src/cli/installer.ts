@@ -13,7 +13,7 @@ import { onInterrupt } from '../lib/signals.ts'
 import { HOST_LOCK_DIR } from '../member/state/directory.ts'
 import { listInstallerDirs, planLeftoverRemoval } from '../platforms/systemd/steps/leftovers.ts'
 import { requireSystemd } from '../platforms/systemd/systemctl.ts'
-import { confirm } from './confirm.ts'
+import { canPrompt, confirm } from './confirm.ts'
 import { printErrorEvent } from './output/progress.ts'
 
 export interface InstallerFlags {
@@ -70,7 +70,7 @@ export async function runInstaller (
         }
       },
       async confirm ({ requiresConsent }, question = 'Continue?') {
-        if (requiresConsent || process.stdin.isTTY) await confirm(question, yes, controller.signal)
+        if (requiresConsent || canPrompt()) await confirm(question, yes, controller.signal)
         timer.refresh()
       }
     })

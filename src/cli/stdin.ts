@@ -1,8 +1,9 @@
 import { EOL } from 'node:os'
 import { createInterface } from 'node:readline'
 import { addAbortSignal } from 'node:stream'
-import { LockkeeperError } from '../lib/errors.ts'
+import { LockkeeperError, UsageError } from '../lib/errors.ts'
 import { readText } from '../lib/text-file.ts'
+import { canPrompt } from './confirm.ts'
 
 /**
  * Reads a secret from stdin: all of a pipe or file, or one line from a terminal, after a prompt and without echo.
@@ -10,6 +11,9 @@ import { readText } from '../lib/text-file.ts'
  */
 export async function readSecret (prompt: string, signal: AbortSignal): Promise<string> {
   if (!process.stdin.isTTY) return readText(addAbortSignal(signal, process.stdin), 'stdin')
+  if (!canPrompt()) {
+    throw new UsageError('cannot show a prompt: stderr is not a terminal', { hint: 'Pipe the input into this command' })
+  }
   // Raw mode turns off the echo, and also the kernel's limit of 4096 bytes per line, which a join token can exceed.
   const terminal = createInterface({ input: process.stdin, terminal: true, signal })
   process.stderr.write(prompt)

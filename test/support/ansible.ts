@@ -5,39 +5,46 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { EXECUTABLE, REPO_ROOT } from './executable.ts'
 import type { Machine } from './machines.ts'
+import { startSshd } from './sshd.ts'
 
 /** A join token and a rotation's token are gzipped and base64-encoded. */
 const TOKEN_PATTERN = /H4sI[\w+/]{40}/
+/** Ends a play that waits at a prompt. */
+const PLAY_TIMEOUT = '15m'
 
-/** Writes an inventory whose `ssh` enters the machine instead, unless the file `ssh-NAME.down` exists. */
-export async function writeInventory (directory: string, machines: readonly Machine[]): Promise<string> {
-  const lines = ['[etcd]']
-  for (const machine of machines) {
-    const ssh = join(directory, `ssh-${machine.name}`)
-    const enter = `env -i HOME=/root PATH=/usr/local/bin:/usr/sbin:/usr/bin ${machine.enter().join(' ')}`
-    const script = `#!/bin/sh
-      [ ! -e "$0.down" ] || exit 255
-      for command; do :; done
-      exec ${enter} sh -c "$command"\n`
-    await writeFile(ssh, script, { mode: 0o755 })
-    lines.push(`${machine.name} ansible_ssh_executable=${ssh}`)
-  }
-  lines.push('[etcd:vars]', 'ansible_user=root', 'ansible_ssh_transfer_method=piped', 'ansible_pipelining=true')
-  lines.push('ansible_python_interpreter=/usr/bin/python3', `lockkeeper_executable=${EXECUTABLE}`)
+export interface Inventory {
+  readonly directory: string
+  /** The network namespace of the control node. That of a machine outlasts its power cuts. */
+  readonly namespace: string
+}
+
+/** Starts sshd on the machines, and writes an inventory that keeps Ansible's defaults, such as `ssh -tt`. */
+export async function writeInventory (directory: string, machines: readonly Machine[]): Promise<Inventory> {
+  const lines = [
+    '[etcd]', ...machines.map(({ name, address }) => `${name} ansible_host=${address}`),
+    '[etcd:vars]', 'ansible_user=root', `ansible_private_key_file=${await startSshd(directory, machines)}`,
+    'ansible_host_key_checking=false', 'ansible_ssh_common_args=-oUserKnownHostsFile=/dev/null',
+    'ansible_python_interpreter=/usr/bin/python3', `lockkeeper_executable=${EXECUTABLE}`
+  ]
   await writeFile(join(directory, 'hosts'), `${lines.join('\n')}\n`)
-  return join(directory, 'hosts')
+  return { directory, namespace: machines[0]!.namespace }
 }
 
 /**
  * Returns the number of tasks that changed each host.
  * @throws Error with Ansible's output if the playbook fails, or without it if that has a token
  */
-export async function runPlaybook (name: string, inventory: string, ...args: readonly string[]): Promise<number[]> {
+export async function runPlaybook (
+  name: string, { directory, namespace }: Inventory, ...args: readonly string[]
+): Promise<number[]> {
   const playbook = join(REPO_ROOT, 'deploy', 'ansible', name)
   // Ansible rejects the nonblocking pipes that Node gives to a child.
-  const script = 'set -o pipefail; ansible-playbook "$@" < /dev/null 2>&1 | cat'
-  const argv = ['-c', script, 'bash', playbook, `--inventory=${inventory}`, ...args]
-  const options = { env: { ...process.env, LC_ALL: 'C.UTF-8' }, maxBuffer: Infinity }
+  const script = `set -o pipefail; timeout ${PLAY_TIMEOUT} ip netns exec ${namespace} ansible-playbook "$@" \\
+    < /dev/null 2>&1 | cat`
+  const argv = ['-c', script, 'bash', playbook, `--inventory=${join(directory, 'hosts')}`, ...args]
+  // Other tests use the same addresses, so they must not share connections.
+  const env = { ...process.env, LC_ALL: 'C.UTF-8', ANSIBLE_SSH_CONTROL_PATH_DIR: directory }
+  const options = { env, maxBuffer: Infinity }
   const { stdout, hasFailed } = await promisify(execFile)('bash', argv, options).then(
     ({ stdout }) => ({ stdout, hasFailed: false }),
     (error: unknown) => ({ stdout: (error as { readonly stdout: string }).stdout, hasFailed: true })

@@ -19,7 +19,7 @@ const controllers = (parse(text) as { spec: { hosts: Host[] } }).spec.hosts.filt
 
 /** Parses a hook's Lockkeeper command with the real CLI definitions, without running it. Throws if it is invalid. */
 function parseHook (lines: readonly string[]): { executable: string, command: string, options: object } {
-  const [commandLine = ''] = /(?<=sudo )\S+\/lockkeeper [^#\n]*/.exec(lines.join('\n')) ?? []
+  const [commandLine = ''] = /(?<=sudo )\S+\/lockkeeper [^#<\n]*/.exec(lines.join('\n')) ?? []
   const [executable = '', ...args] = commandLine.trim().split(' ')
   const program = new Command().exitOverride().addCommand(installCommand()).addCommand(uninstallCommand())
   let options = {}
@@ -40,6 +40,11 @@ t.test('installs the uploaded executable before the first start of a new control
     t.has(hook, { executable: files[0]?.dst, command: 'install server', options: { k0s: true } })
     t.same(parseHook(hooks.apply.after), hook)
   }
+})
+
+t.test('no hook can wait at a prompt', async t => {
+  const lines = controllers.flatMap(({ hooks }) => [...hooks.install.before, ...hooks.apply.after])
+  t.same(lines.filter(line => /install server/.test(line) && !/--yes|< \/dev\/null/.test(line)), [])
 })
 
 t.test('uninstalls without a prompt after a reset', async t => {

@@ -8,6 +8,7 @@ import { joinOptions } from '../../config/options.ts'
 import { anyText, hexClusterId, listOf, minorVersion, path } from '../../config/parse.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { ActionCommand } from '../command.ts'
+import { canPrompt } from '../confirm.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { parseOperands } from '../operands.ts'
@@ -149,5 +150,5 @@ export function chooseOnSilence (
   { assumeLost, yes }: Pick<RestoreFlags, 'assumeLost' | 'yes'>
 ): RestoreRequest['onSilence'] {
   if (assumeLost === true) return 'assume-lost'
-  return yes !== true && process.stdin.isTTY ? 'prompt' : 'refuse'
+  return yes !== true && canPrompt() ? 'prompt' : 'refuse'
 }

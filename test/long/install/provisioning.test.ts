@@ -1,9 +1,9 @@
 /**
- * Runs the examples in docs/provisioning.md on hosts. Requires root, systemd, iproute2, curl, ansible-core and
- * cloud-init.
+ * Runs the examples in docs/provisioning.md on hosts. Requires root, systemd, iproute2, curl, ansible-core,
+ * openssh-server and cloud-init.
  */
 import { execFile } from 'node:child_process'
-import { rm, writeFile } from 'node:fs/promises'
+import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
@@ -13,6 +13,7 @@ import { buildExecutable } from '../../support/executable.ts'
 import { bootMachines, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { temporaryDirectory } from '../../support/server.ts'
+import { SSHD } from '../../support/sshd.ts'
 import { createUserData } from '../../support/user-data.ts'
 import { SERVICES } from './helpers.ts'
 
@@ -49,21 +50,26 @@ t.test('Ansible', async t => {
     await waitForVoters(first, 2)
   })
 
+  await t.test('restarts one of two voters without waiting at a prompt', async t => {
+    const limit = `--limit=${second.name}`
+    t.same(await play(limit, newFlag), [1])
+    t.same(await play(limit), [1])
+  })
+
   await t.test('a join that fails shows its error, and not its token', async t => {
     const badOption = '--extra-vars={"lockkeeper_options": ["--peer-url=nonsense"]}'
     await t.rejects(play(`--limit=${third.name}`, badOption, '-vvvv'), /"msg": "[^"]*--peer-url/)
   })
 
   await t.test('with --limit, a new host joins, and creates no cluster while the members are silent', async t => {
-    const downFile = ({ name }: Machine): string => join(directory, `ssh-${name}.down`)
     const limit = `--limit=${third.name}`
-    for (const machine of [first, second]) await writeFile(downFile(machine), '')
+    for (const machine of [first, second]) await machine.mustRun(`systemctl stop ${SSHD}`)
     await t.rejects(play(limit, bootstrap), /may have the only members/)
     t.notOk(await third.check('test -e /var/lib/etcd/member.json'))
-    await rm(downFile(second))
+    await second.mustRun(`systemctl start ${SSHD}`)
     await play(limit, bootstrap, '-vvvv')
     await waitForVoters(first, 3)
-    await rm(downFile(first))
+    await first.mustRun(`systemctl start ${SSHD}`)
   })
 
   await t.test('no journal has a token', async t => {

@@ -38,7 +38,6 @@ async function powerOnAfterShutdown (host: Machine, playEnded: AbortSignal): Pro
   if (!isDone) throw new Error(`${host.name} has not shut down`)
   await host.reboot()
   await host.mustRun('id=/proc/sys/kernel/random; cat $id/uuid > /run/boot-id && mount --bind /run/boot-id $id/boot_id')
-  await writeInventory(directory, hosts)
 }
 
 await t.test('the playbook reboots every host, and the client loses no write and never waits a second', async t => {
@@ -93,4 +92,8 @@ await t.test('a host that was removed while it was off does not wait to end its 
   await first.boot()
   t.match(await first.run('lockkeeper maintenance end --timeout=2m'), { output: /removed/ })
   t.notMatch(await second.mustRun('lockkeeper status'), /maintenance/)
+})
+
+await t.test('with two voters, the playbook fails instead of waiting at a prompt', async t => {
+  await t.rejects(runPlaybook('reboot.yml', inventory, `--limit=${second.name}`), /--yes/)
 })

@@ -13,6 +13,7 @@ import type { Teardown } from '../../support/etcd.ts'
 import { EXECUTABLE, REPO_ROOT } from '../../support/executable.ts'
 import { COMMAND_ENV } from '../../support/machines.ts'
 import { temporaryDirectory } from '../../support/server.ts'
+import { startSshd } from '../../support/sshd.ts'
 import { bootControllers, K0S_BINARY, K0S_VERSION, requireBinary, UNIT_FILE, UNUSED_COMPONENTS } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 
@@ -62,12 +63,6 @@ export const OTHER_DATA_DIR: Changes =
 export const WAL_ELSEWHERE = 'no longer configured to use etcd\'s data. Change data-dir or wal-dir back'
 export const DATA_MISSING = 'data is missing. Mount its disk. If it is lost, see docs/k0s-runbooks.md'
 
-const SSHD_UNIT = `[Service]
-RuntimeDirectory=sshd
-ExecStart=/usr/sbin/sshd -D -f /dev/null -h /etc/ssh/test_host_key -o AuthorizedKeysFile=/etc/ssh/test_key.pub
-[Install]
-WantedBy=multi-user.target`
-
 const K0SCTL_BINARY = requireBinary('K0SCTL_BINARY', 'k0sctl')
 
 /** Boots machines that accept SSH connections. Call `buildExecutable` first. */
@@ -76,9 +71,7 @@ export async function bootForK0sctl (
 ): Promise<{ readonly controllers: Controller[], readonly k0sctl: K0sctl }> {
   const controllers = await bootControllers(t, count)
   const directory = await temporaryDirectory(t)
-  const keyPath = join(directory, 'key')
-  await promisify(execFile)('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', keyPath])
-  for (const controller of controllers) await startSshd(controller, `${keyPath}.pub`)
+  const keyPath = await startSshd(directory, controllers)
 
   const run: K0sctl['run'] = async (args, changes = {}) => {
     const { hosts = controllers } = changes
@@ -95,18 +88,6 @@ export async function bootForK0sctl (
     return output
   }
   return { controllers, k0sctl: { directory, run, mustRun } }
-}
-
-async function startSshd (controller: Controller, publicKeyPath: string): Promise<void> {
-  await controller.copy(publicKeyPath, '/etc/ssh/test_key.pub')
-  await controller.mustRun(`set -e
-    ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/test_host_key
-    echo '${SSHD_UNIT}' > /etc/systemd/system/test-sshd.service
-    systemctl enable --now test-sshd
-    # Without PAM, sshd rejects a locked account. The real host's profile must not print anything.
-    usermod --password '*' root
-    : > /root/.bashrc
-    sync --file-system /etc`)
 }
 
 async function buildConfig (hosts: readonly Controller[], keyPath: string, changes: Changes): Promise<string> {
