@@ -112,17 +112,19 @@ function startWatchdog (pid: number): () => void {
   return () => { if (watchdog.pid !== undefined) watchdog.kill('SIGKILL') }
 }
 
-/** Remediation for fatal etcd errors whose message does not suggest a fix. */
-const FATAL_ERROR_HINTS: ReadonlyArray<readonly [RegExp, string]> = [
-  [
-    // etcd #19557. Both remedies were verified on 3.6.17.
-    /too many learner members in cluster/,
-    'After an upgrade from 3.5, this means that the database lists voters as learners, ' +
-    'because etcd up to 3.5.19 did not persist promotions there. ' +
-    'To fix this, start the member once with `-- --max-learners=9`, then restart it without that flag'
-  ],
-  [/server version is lower than determined cluster version/, 'The data is intact. Go back to the newer etcd']
-]
+/** Returns the remediation for a fatal error whose message does not suggest a fix. */
+function findFatalErrorHint (fatalMessage: string, lines: readonly string[]): string | undefined {
+  if (fatalMessage.includes('server version is lower than determined cluster version')) {
+    return 'The data is intact. Go back to the newer etcd'
+  }
+  if (!fatalMessage.includes('too many learner members in cluster')) return undefined
+  // etcd #19557. 3.7 takes its voters from the database, so with a higher limit it would serve without the others.
+  const remedy = lines.some(line => line.includes('"etcd-version":"3.6.'))
+    ? 'start the member once with `-- --max-learners=9`, then restart it without that flag'
+    : 'go back to the previous etcd. Upgrade every member to its last patch release, and then restart each once more'
+  return 'After an upgrade, this means that the database lists voters as learners, because etcd up to 3.5.19 did not ' +
+    `persist promotions there. To fix this, ${remedy}`
+}
 
 /**
  * Describes an exit for the operator: the exit status, then etcd's fatal message or its last lines of output.
@@ -134,8 +136,7 @@ export function describeExit ({ code, signal, lastLines }: EtcdExit, fallbackHin
   const description = fatalMessage === undefined
     ? [`${summary}. Last output:`, ...lastLines.slice(-DISPLAYED_LINES)].join('\n')
     : `${summary}: ${fatalMessage}`
-  const [, hint = fallbackHint] = FATAL_ERROR_HINTS.find(([pattern]) => pattern.test(fatalMessage ?? '')) ?? []
-  return { summary: description, hint }
+  return { summary: description, hint: findFatalErrorHint(fatalMessage ?? '', lastLines) ?? fallbackHint }
 }
 
 /** Returns the first fatal error or panic message in etcd's output, if there is one. */

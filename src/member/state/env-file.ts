@@ -30,10 +30,19 @@ export async function writeEnvFile (path: string, binary: string, flags: EtcdFla
  * @returns undefined if the file does not exist
  */
 export async function readEnvFile (path: string): Promise<EtcdFlags | undefined> {
+  const variables = await readVariables(path)
+  return variables && parseFlags([], variables)
+}
+
+/** Like {@link readEnvFile}, for the path of etcd. */
+export async function readEnvBinary (path: string): Promise<string | undefined> {
+  return (await readVariables(path))?.get(ETCD_BINARY_VARIABLE)
+}
+
+async function readVariables (path: string): Promise<Map<string, string> | undefined> {
   const text = await readStateFile(path)
   if (text === undefined) return undefined
-  const variables = [...text.matchAll(ASSIGNMENT)]
-  return parseFlags([], new Map(variables.map(([, name = '', value = '']) => [name, unquote(value)])))
+  return new Map([...text.matchAll(ASSIGNMENT)].map(([, name = '', value = '']) => [name, unquote(value)]))
 }
 
 /** Returns the flags that differ from the last ones that worked. A flag that is no longer set has an empty value. */

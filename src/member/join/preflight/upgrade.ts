@@ -1,6 +1,6 @@
 /**
  * Checks a member's change to a later minor version of etcd against etcd's upgrade guide. The installer can leave the
- * old version running, so it refuses on any blocker. A start is refused only if etcd itself would exit.
+ * old version running, so it refuses on any blocker. A start is refused only if etcd would exit or do harm.
  */
 import type { EtcdFlags, PortTls } from '../../../etcd/flags.ts'
 import { trustedPayload } from '../../../etcd/probe/http-client.ts'
@@ -18,7 +18,8 @@ import { hasV2Data } from '../../etcd/etcdutl.ts'
 import { withPeerClient } from '../../etcd/peers.ts'
 import type { PeerUrlLists } from '../../etcd/peers.ts'
 import { checkRevocationLists } from '../../etcd/revocation-lists.ts'
-import { readEnvFile } from '../../state/env-file.ts'
+import { discardLastGood } from '../../state/directory.ts'
+import { readEnvBinary, readEnvFile } from '../../state/env-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import { ignoreUnreadableData } from '../../storage/data-file.ts'
 import { readDataVersion, readOtherPeerUrls } from '../../storage/local-member.ts'
@@ -56,7 +57,7 @@ export interface UpgradeFacts {
 interface UpgradeBlocker {
   /** The reason, and its remedy on the old version. */
   readonly message: string
-  /** True if the new etcd is known to exit. */
+  /** True if the new etcd is known to exit, or may lose data. */
   readonly isFatal: boolean
 }
 
@@ -65,7 +66,11 @@ interface UpgradeBlocker {
  * @param forgetV2 a sentence on how to make every member take a Raft snapshot
  */
 export function findUpgradeBlocker (facts: UpgradeFacts, forgetV2 = FORGET_V2): UpgradeBlocker | undefined {
-  const { minorVersion, flags, learnerCount, isV2Enabled, hasV2Data } = facts
+  const { dataVersion, minorVersion, flags, learnerCount, isV2Enabled, hasV2Data } = facts
+  if (!isUpgradeSupported(dataVersion, minorVersion)) {
+    // etcd 3.7 takes its voters from the database, which only 3.6 corrects. A member can then serve without the others.
+    return { message: `the cluster has version ${dataVersion}. Upgrade by one minor version at a time`, isFatal: true }
+  }
   if (minorVersion !== WITHOUT_V2) return findVersionBlocker(facts)
   const maxLearners = Number(flags.get('max-learners') ?? flags.get('experimental-max-learners') ?? 1)
   if (learnerCount > maxLearners) {
@@ -84,10 +89,7 @@ export function findUpgradeBlocker (facts: UpgradeFacts, forgetV2 = FORGET_V2): 
   return { message: message + forgetV2, isFatal: false }
 }
 
-function findVersionBlocker ({ dataVersion, minorVersion, members }: UpgradeFacts): UpgradeBlocker | undefined {
-  if (!isUpgradeSupported(dataVersion, minorVersion)) {
-    return { message: `the cluster has version ${dataVersion}. Upgrade by one minor version at a time`, isFatal: false }
-  }
+function findVersionBlocker ({ minorVersion, members }: UpgradeFacts): UpgradeBlocker | undefined {
   const outdated = members.flatMap(({ host, version }) => {
     const patch = version && findMissingPatch(version, minorVersion)
     return version === undefined || patch === undefined ? [] : { text: `${host} runs ${formatVersion(version)}`, patch }
@@ -119,6 +121,10 @@ export async function checkUpgrade (context: JoinContext, member: AdmittedMember
   const dataVersion = await readDataVersion(etcdDir).catch(ignoreUnreadableData)
   if (dataVersion === undefined || !isLaterMinorVersion(binary.version, dataVersion)) return
   const minorVersion = formatMinorVersion(binary.version)
+  if (!isUpgradeSupported(dataVersion, minorVersion) && await readEnvBinary(memberDir.lastGoodFile) === binary.path) {
+    // After a refusal, etcd.service would start the same binary by itself.
+    await discardLastGood(memberDir)
+  }
   const peerUrls = await readOtherPeerUrls(etcdDir, member.memberId).catch(ignoreUnreadableData) ?? []
   // A check that fails is no reason to keep a member from starting.
   const blocker = findUpgradeBlocker({

@@ -23,14 +23,18 @@ t.test('strips secrets, ETCD_* flags and proxy settings from the environment', a
 })
 
 t.test('describes an exit with the fatal message, and adds a hint for known errors', async t => {
-  const describeFatalError = (error: string): string => {
+  const describeFatalError = (error: string, ...earlierLines: string[]): string => {
     const lastLine = JSON.stringify({ level: 'fatal', msg: 'discovery failed', error })
-    return describe({ code: 1, signal: null, lastLines: [lastLine] })
+    return describe({ code: 1, signal: null, lastLines: [...earlierLines, lastLine] })
   }
   const diskFull = describeFatalError('no space left on device')
   t.equal(diskFull, 'etcd exited (exit code 1): discovery failed: no space left on device')
-  const tooManyLearners = describeFatalError('membership: too many learner members in cluster')
-  t.match(tooManyLearners, /^etcd exited .*in cluster\. After an upgrade.*--max-learners=9/)
+  for (const [version, isSafe] of [['3.6.17', true], ['3.7.4', false], [undefined, false]] as const) {
+    const start = JSON.stringify({ 'msg': 'starting an etcd server', 'etcd-version': version })
+    const message = describeFatalError('membership: too many learner members in cluster', start)
+    t.match(message, /^etcd exited .*in cluster\. After an upgrade/)
+    t.equal(message.includes('--max-learners=9'), isSafe, `more learners with ${version ?? 'an unknown version'}`)
+  }
 })
 
 t.test('a child keeps logging while its parent is frozen, and every line is forwarded afterwards', async t => {

@@ -19,7 +19,7 @@ const ALLOWED: UpgradeFacts = {
 }
 const TO_3_5 = { dataVersion: '3.4', minorVersion: '3.5' }
 
-t.test('an upgrade is blocked if etcd\'s guide forbids it, and fatal only if etcd would exit', async t => {
+t.test('an upgrade is blocked if etcd\'s guide forbids it, and fatal only if etcd would exit or do harm', async t => {
   const cases: Record<string, [Partial<UpgradeFacts>, message?: RegExp, isFatal?: true]> = {
     'all have the patch release': [running('3.5.26', '3.5.33', '3.5.30')],
     'one is already upgraded': [running('3.5.30', '3.6.17', '3.5.30')],
@@ -27,7 +27,10 @@ t.test('an upgrade is blocked if etcd\'s guide forbids it, and fatal only if etc
     'a member is silent': [running('3.5.26', 'silent'), /version of m2/],
     'any patch release would do': [{ ...TO_3_5, ...running('3.4.23', 'silent') }],
     'the next minor version': [{ dataVersion: '3.6', minorVersion: '3.7', ...running('3.6.10') }, /3\.6\.11/],
-    'a minor version is skipped': [{ minorVersion: '3.7' }, /one minor version/],
+    'a minor version is skipped': [{ minorVersion: '3.7' }, /one minor version/, true],
+    'it is skipped with a higher limit of learners':
+      [{ minorVersion: '3.7', learnerCount: 2, flags: parseFlags(['--max-learners=9']) }, /one minor version/, true],
+    '3.5 is skipped, and the v2 API is enabled': [{ dataVersion: '3.4', isV2Enabled: true }, /one minor version/, true],
     'one learner is stored': [{ learnerCount: 1 }],
     'two learners are stored': [{ learnerCount: 2, ...running('3.5.16') }, /too many learner.*3\.5\.26/, true],
     'the flags allow two': [{ learnerCount: 2, flags: parseFlags(['--max-learners=9']) }],
