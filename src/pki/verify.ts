@@ -9,10 +9,14 @@ import { AsnConvert } from '@peculiar/asn1-schema'
 import * as asn1 from '@peculiar/asn1-x509'
 import { allowsUsage, isSignedBy, parseExtensions, permittedBy } from './authority.ts'
 import { isValidForHost, subjectAltNames } from './certificates.ts'
-import { KNOWN_EXTENSIONS } from './extensions.ts'
 import { hasSupportedKey } from './key-types.ts'
 import { parseBundle } from './pem.ts'
 
+/** Go processes these, so they may be critical. */
+const KNOWN_EXTENSIONS: readonly string[] = [
+  asn1.id_ce_basicConstraints, asn1.id_ce_keyUsage, asn1.id_ce_extKeyUsage, asn1.id_ce_subjectAltName,
+  asn1.id_ce_certificatePolicies
+]
 /** RSA and ECDSA with SHA-256, SHA-384 or SHA-512, and Ed25519 (RFC 4055, 5758 and 8410). */
 const STRONG_SIGNATURES: readonly string[] = [
   '1.2.840.113549.1.1.11', '1.2.840.113549.1.1.12', '1.2.840.113549.1.1.13',

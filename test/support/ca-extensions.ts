@@ -1,4 +1,4 @@
-/** Extensions of a CA, by whether Lockkeeper takes it. Go 1.26 and OpenSSL 3.0 accept every supported one. */
+/** Extensions of a CA, by whether both etcd 3.6 and Lockkeeper work with it. */
 import 'reflect-metadata'
 import { AsnConvert } from '@peculiar/asn1-schema'
 import * as asn1 from '@peculiar/asn1-x509'
@@ -28,6 +28,8 @@ export const SUPPORTED_EXTENSIONS: Readonly<Record<string, x509.Extension>> = {
   'critical policies': new x509.CertificatePolicyExtension(['1.2.3.4'], true),
   'critical usages': new x509.ExtendedKeyUsageExtension([serverAuth, clientAuth], true),
   'a critical DNS name': new x509.SubjectAlternativeNameExtension([{ type: 'dns', value: 'ca.example.com' }], true),
+  'a required policy': fromHex(asn1.id_ce_policyConstraints, false, '3003800100'),
+  'inhibitAnyPolicy': fromHex(asn1.id_ce_inhibitAnyPolicy, true, '020100'),
   'an unknown extension that is not critical': fromHex('1.2.3.4', false, '0500')
 }
 
@@ -43,7 +45,7 @@ export const UNSUPPORTED_EXTENSIONS: Readonly<Record<string, x509.Extension>> = 
   'a maximum distance': constrain('3011a00f300d87087f000000ff000000810101'),
   'empty name constraints': constrain('3000'),
   'malformed name constraints': constrain('0500'),
-  'a required policy': fromHex(asn1.id_ce_policyConstraints, false, '3003800100'),
+  'a repeated policy': new x509.CertificatePolicyExtension(['1.2.3.4', '1.2.3.4']),
   'an unknown critical extension': fromHex('1.2.3.4', true, '0500'),
   'a critical key identifier': fromHex(asn1.id_ce_authorityKeyIdentifier, true, '3000'),
   'a critical name that Go does not read': fromHex(asn1.id_ce_subjectAltName, true, '300588032a0304'),

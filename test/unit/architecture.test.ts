@@ -27,7 +27,10 @@ const LAYERS = [
     'errors.ts', 'events.ts', 'remedies.ts', 'api/', 'storage/', 'state/', 'platform.ts', 'etcd/',
     'fencing/', 'identity/', 'certificates/', 'rotation/', 'sync/', 'leave/', 'join/'
   ]),
-  ...within('cluster', ['plan/', 'rotation/', 'backup/', 'erasure/', 'bootstrap/', 'node/', 'restore/', 'defrag/']),
+  ...within('cluster', [
+    'plan/', 'rotation/rules.ts', 'rotation/clients.ts', 'backup/', 'erasure/', 'bootstrap/', 'rotation/', 'node/',
+    'restore/', 'defrag/'
+  ]),
   ...within('platforms', ['environment.ts', 'systemd/', 'process/', 'kubernetes/', 'library/', 'k0s/']),
   'src/client.ts', ...within('cli', ['doctor/', ''])
 ]

@@ -1,18 +1,18 @@
-/** The subcommands of `lockkeeper backup` that read existing backups. Neither needs etcd. */
+/** The subcommands of `lockkeeper backup` that read existing backups. Neither needs a cluster. */
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { CHECKSUMS_ONLY, chooseScratchDir } from '../../cluster/backup/check.ts'
-import type { CheckOptions } from '../../cluster/backup/check.ts'
 import { readBackupDirectory, sortNewestFirst } from '../../cluster/backup/list.ts'
 import type { ListedBackup } from '../../cluster/backup/list.ts'
 import { BACKUP_DIR } from '../../cluster/backup/schedule.ts'
 import type { BackupSummary } from '../../cluster/backup/summary.ts'
 import { describePath } from '../../cluster/restore/formats.ts'
-import type { VerifiedBackup } from '../../cluster/restore/verify.ts'
+import type { VerifiedBackup, VerifyOptions } from '../../cluster/restore/verify.ts'
 import { dataDirOption } from '../../config/options.ts'
 import { formatExpiry } from '../../lib/duration.ts'
-import { errorMessage, hasErrorCode, UsageError } from '../../lib/errors.ts'
+import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { reportPercent } from '../../lib/progress.ts'
+import { onInterrupt } from '../../lib/signals.ts'
 import { formatSize } from '../../lib/size.ts'
 import { findHostEtcdutl } from '../../member/etcd/etcdutl.ts'
 import { readInventory } from '../../member/state/inventory.ts'
@@ -85,25 +85,29 @@ function describeOmitted (directory: string, names: readonly string[]): string {
 }
 
 /** Finds what the check of a database needs, where a restore would look for it. */
-export async function prepareCheck (signal: AbortSignal): Promise<CheckOptions> {
+export async function prepareCheck (signal: AbortSignal): Promise<VerifyOptions> {
   // This user may be unable to read the config file.
   const installedEtcd = await readInstalledPath('member', 'etcd-binary').catch(() => undefined)
-  return { etcdutl: await findHostEtcdutl(installedEtcd), signal, scratchDir: chooseScratchDir() }
+  return { installedEtcd, etcdutl: await findHostEtcdutl(installedEtcd), signal, scratchDir: chooseScratchDir() }
 }
 
 /** Creates the `backup verify` subcommand. */
 export function verifyBackupCommand (): Command {
   return new ActionCommand('verify', { dropPrivileges: 'never', checksVolume: true })
     .summary('check that a backup is complete and undamaged')
-    .description('Reads a whole backup, and checks its checksums, its CAs and, with etcdutl, its database. ' +
-      'Exits with status 2 if it is damaged or unreadable.')
+    .description('Reads a whole backup, and checks its checksums, its CAs and, with etcdutl, its database. It then ' +
+      'starts a private etcd on a temporary copy. Exits with status 2 if the backup is damaged or unreadable.')
     .argument('<file>', 'a file from `lockkeeper backup` or `etcdctl snapshot save`, or - for stdin')
     .addOption(jsonOption())
     .action(async (file: string, flags: JsonFlag) => {
       const { verifyBackup } = await import('../../cluster/restore/verify.ts')
       const progress = reportPercent(message => process.stderr.write(`${message}\n`))
       const onProgress = (bytes: number, totalBytes: number): void => { progress('verifying', bytes, totalBytes) }
-      const options = { ...await prepareCheck(new AbortController().signal), onProgress }
+      // The temporary copy has to be deleted.
+      const interrupt = new AbortController()
+      const reason = new LockkeeperError('interrupted', { code: 'Interrupted' })
+      onInterrupt(() => { interrupt.abort(reason) }, { once: true })
+      const options = { ...await prepareCheck(interrupt.signal), onProgress }
       const backup = await verifyBackup(file === '-' ? file : resolve(file), options).catch((error: unknown) => {
         if (flags.json === true) printErrorEvent(process.stdout, error)
         throw error

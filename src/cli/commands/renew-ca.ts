@@ -1,4 +1,5 @@
 import type { Command } from 'commander'
+import { tryCasOnMember } from '../../cluster/bootstrap/trial.ts'
 import { memberOptions } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { path } from '../../config/parse.ts'
@@ -42,7 +43,7 @@ export function renewCaCommand (): Command {
     const platform = choosePlatform(await selectMemberDir(flags))
     const { memberDir } = platform
     const member = await requireStandaloneMember(memberDir)
-    await renewCas(memberDir, offered)
+    await renewCas(memberDir, offered, async ca => tryCasOnMember(memberDir, [ca]))
     // etcd rejects an expired certificate, so this comes before anything is published.
     await renewCertificate(platform, member, 'periodic', assessAddresses)
     await requestSync(memberDir)

@@ -91,6 +91,8 @@ Example:
   lockkeeper token pre-shared --pki-dir pki --external-url https://etcd.example.com:9443 --ttl 0 > token
 `)
   return addLimitOptions(command, PRE_SHARED_TTL).action(async (flags: PreSharedFlags) => {
+    const { tryPreSharedCas } = await import('../../cluster/bootstrap/trial.ts')
+    await tryPreSharedCas(flags.pkiDir)
     const token = await createPreShared(flags.pkiDir, flags.externalUrl, parseLimitFlags(flags), flags.bootstrapFor)
     process.stdout.write(`${encodeJoinToken(token)}\n`)
     process.stderr.write(`Token ID: ${parseToken(token.bearer)?.id ?? ''}\n` +

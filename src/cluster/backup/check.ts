@@ -1,14 +1,26 @@
 /** Checks a backup's database as a restore does. etcd checksums what it sends, so a checksum misses earlier damage. */
 import { existsSync } from 'node:fs'
 import type { FileHandle } from 'node:fs/promises'
-import { errorMessage, LockkeeperError, UsageError } from '../../lib/errors.ts'
-import { EtcdutlRejection, inspectSnapshot } from '../../member/etcd/etcdutl.ts'
+import { errorMessage, errorParts, LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { inspectSnapshot } from '../../member/etcd/etcdutl.ts'
 import { createScratchWriter, openScratchFile } from './disk-guard.ts'
 import type { ChunkWriter } from './disk-guard.ts'
 import type { BackupWarning } from './summary.ts'
 
 /** The code of the warning that replaces the word "verified". */
 export const CHECKSUMS_ONLY = 'ChecksumsOnly'
+
+/** What etcdutl and etcd 3.5 to 3.7 say about a damaged database. Any other failure says nothing about it. */
+const DAMAGE = [
+  // The pages, in bbolt.
+  /integrity check failed|invalid database|checksum error|version mismatch|file size too small|assertion failed/,
+  /invalid (page type|freelist page|meta pages)|failed to get all reachable pages|above high water mark|nil bucket/,
+  // A page that points outside the file. SIGBUS can also mean that the file system has failed.
+  /runtime error: (index|slice bounds) out of range|failed: signal SIGSEGV/,
+  // The records, in etcd.
+  /(cannot|failed to) unmarshal|: proto: |lease ID must be 8-byte/i,
+  /cannot parse revision key|invalid revision length|unexpected smaller revision|not in dotted-tri format/
+]
 
 export interface CheckOptions {
   /** Undefined if this host has none. */
@@ -18,6 +30,8 @@ export interface CheckOptions {
   readonly scratchDir: string
   /** True if the backup will displace another. A check that cannot be completed is then an error. */
   readonly displaces?: boolean
+  /** A further check, for a database whose pages are intact. */
+  readonly rehearse?: (snapshot: FileHandle, etcdutl: string) => Promise<void>
 }
 
 /** Returns the directory for a command's temporary copies. /tmp is often in memory, but the image has no other. */
@@ -72,26 +86,31 @@ export async function checkDatabase (snapshot: FileHandle, options: CheckOptions
   if (etcdutl === undefined) return reportMissingEtcdutl()
   try {
     await inspectSnapshot(etcdutl, snapshot, signal)
+    await options.rehearse?.(snapshot, etcdutl)
     return []
   } catch (cause) {
     signal.throwIfAborted()
-    if (cause instanceof EtcdutlRejection) {
+    if (showsDamage(cause)) {
       throw new UsageError('cannot read the backup: its database is damaged',
-        { code: 'BackupInvalid', cause, evidence: [cause.message], hint: 'Use another backup' })
+        { code: 'BackupInvalid', cause, evidence: [errorParts(cause).summary], hint: 'Use another backup' })
     }
-    return reportIncomplete(errorMessage(cause), 'Check that this host has memory to spare, and try again', options)
+    return reportIncomplete(errorParts(cause).summary, 'Fix that cause, or check the backup on another host', options)
   }
 }
 
 /** Rewords the error of a damaged backup for the member that has just sent it. Returns any other error unchanged. */
 export function blameMember (error: unknown): unknown {
-  if (!(error instanceof Error && error.cause instanceof EtcdutlRejection)) return error
+  if (!(error instanceof Error && showsDamage(error.cause))) return error
   return new LockkeeperError('the member\'s database is damaged, so its backup cannot be restored', {
     code: 'DataCorrupt',
-    evidence: [error.cause.message],
+    evidence: [errorMessage(error.cause)],
     hint: 'Back up another node, and replace this member',
     runbook: '"A member\'s data is corrupt" in docs/runbooks.md'
   })
+}
+
+function showsDamage (error: unknown): boolean {
+  return DAMAGE.some(pattern => pattern.test(errorMessage(error)))
 }
 
 function reportMissingEtcdutl (): BackupWarning[] {

@@ -24,6 +24,7 @@ import { readSeed } from './pki-dir.ts'
 import type { ClusterSeed } from './pki-dir.ts'
 import { decideBootstrap } from './rules.ts'
 import type { BootstrapDecision, HostEvidence } from './rules.ts'
+import { tryCas } from './trial.ts'
 
 export type FirstMember = Omit<BootstrapSpec, keyof ClusterSeed>
 
@@ -98,19 +99,20 @@ function isNotCandidate (sighting: Sighting): boolean {
 
 /**
  * Reads the CAs and the settings of a new cluster, and checks that its first member could start here.
- * @throws UsageError otherwise
+ * @throws UsageError or PkiError otherwise
  */
 export async function checkCandidate (request: BootstrapRequest): Promise<Candidate> {
-  const { extraFlags, pkiDir, chooseMember } = request
+  const { extraFlags, pkiDir, chooseMember, signal } = request
   const seed = await readSeed(pkiDir, request.settings)
   requireOpenWindow(seed)
   const spec = { ...await chooseMember(seed.settings), ...seed }
-  const { memberDir, name, peerUrl, settings, etcdBinary } = spec
+  const { memberDir, name, peerUrl, settings, pki, etcdBinary } = spec
   const member: MemberFile = { ...await createIdentity(name, peerUrl), phase: 'intended' }
   const sharedFlags = selectSharedFlags({ standalone: true }, settings)
   const initialCluster = [`${name}=${peerUrl}`]
   const config = buildMemberConfig({ memberDir, extraFlags }, member, undefined, { sharedFlags, initialCluster })
   await checkEtcdConfig((await selectBinary(etcdBinary)).path, config)
+  if (pkiDir !== undefined) await tryCas([pki.etcdCa, pki.clusterCa], etcdBinary, signal)
   return { spec, config }
 }
 

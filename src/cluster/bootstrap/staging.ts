@@ -28,6 +28,9 @@ const PERMANENT_FAILURES: readonly FailureKind[] = ['invalid', 'no-space', 'corr
  */
 const NO_NETWORK = { HTTP_PROXY: 'http://127.0.0.1:0', HTTPS_PROXY: 'http://127.0.0.1:0' }
 
+/** Even a sole voter waits for up to one election timeout before it serves. */
+export const QUICK_ELECTION = new Map([['heartbeat-interval', '10'], ['election-timeout', '50']])
+
 export type MemberIdentity = Pick<MemberFile, 'node' | 'peerUrl' | 'isBehindNat' | 'clientUrl'>
 
 export interface StagingOptions {
@@ -99,6 +102,10 @@ async function retryUntilReady<T> (
     const result = await attempt()
     if (!result.ok && PERMANENT_FAILURES.includes(result.failure.kind)) {
       throw new LockkeeperError(`etcd rejected a request: ${result.failure.message}`)
+    }
+    if (!result.ok && result.failure.kind === 'never-sent' && result.failure.message.includes('certificate')) {
+      // The rest of the message is advice for an etcd that Lockkeeper has not configured.
+      throw new LockkeeperError(`the TLS handshake with etcd failed: ${result.failure.message.replace(/\. .*/, '')}`)
     }
     return result
   }, { intervalMs: POLL_INTERVAL_MS, timeoutMs, signal })

@@ -1,6 +1,7 @@
 /** What a restore needs from the system that runs the member. */
 import type { FileHandle } from 'node:fs/promises'
 import type { NodeFlags } from '../../config/options.ts'
+import type { EtcdVersion } from '../../etcd/version.ts'
 import type { RestoreRecord } from '../../member/fencing/restore-record.ts'
 import type { Platform } from '../../member/platform.ts'
 import type { PlanContext } from '../plan/context.ts'
@@ -63,7 +64,8 @@ export interface RestoreTools {
   /** Put the programs in place. */
   readonly steps: readonly Step[]
   readonly inputs?: Plan['inputs']
-  readonly etcd: { readonly sourcePath: string, readonly path: string }
+  /** `version` is set if that etcd may not fit the data. */
+  readonly etcd: { readonly sourcePath: string, readonly path: string, readonly version?: EtcdVersion }
   readonly etcdutl: string
   /** Runs `stageRestore` as the member's user. */
   stage: (spec: RestoreSpec, backup: FileHandle | undefined, context: PlanContext) => Promise<void>

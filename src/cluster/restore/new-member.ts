@@ -1,5 +1,6 @@
 /** Chooses the CAs and the addresses of the restored member, and checks that this host can run it. */
 import { hostname } from 'node:os'
+import { formatMinorVersion, formatVersion, isLaterMinorVersion, isUpgradeSupported } from '../../etcd/version.ts'
 import { RefusedError, UsageError } from '../../lib/errors.ts'
 import { isLoopback, urlHost, urlPort } from '../../lib/net.ts'
 import { checkEtcdConfig } from '../../member/etcd/check-config.ts'
@@ -19,12 +20,12 @@ import { PkiError } from '../../pki/files.ts'
 import { createClusterPki } from '../../pki/trust/pki-dir.ts'
 import { chooseRestoredTrust, NO_TRUST, selectClusterPki, updateRetired } from '../../pki/trust/trust.ts'
 import type { ClusterPki, Trust } from '../../pki/trust/trust.ts'
-import { findInheritedCaProblem } from '../../pki/trust/validation.ts'
+import { findCaProblem } from '../../pki/trust/validation.ts'
 import type { MemberIdentity } from '../bootstrap/staging.ts'
 import { hasAddress, resolveAddress } from './address.ts'
 import { COPY_REASONS, needsCaChoice } from './copy-rules.ts'
 import type { CopyReason } from './copy-rules.ts'
-import type { RestoreHost } from './host.ts'
+import type { RestoreHost, RestoreTools } from './host.ts'
 import type { Restore } from './request.ts'
 import { classifyCaChange } from './rotation.ts'
 import type { CaChange } from './rotation.ts'
@@ -84,10 +85,20 @@ function missingKeysError (source: Trust, inherited: Trust): UsageError {
  * @throws PkiError otherwise
  */
 export function checkCas ({ etcdCa, clusterCa }: ClusterPki, { peerUrl }: MemberIdentity): void {
-  const problem = findInheritedCaProblem({ ca: etcdCa, clusterCa }, { etcd: [urlHost(peerUrl)] })
+  const problem = findCaProblem({ ca: etcdCa, clusterCa }, { etcd: [urlHost(peerUrl)] })
   if (problem === undefined) return
   throw new PkiError(`cannot restore: ${problem}`,
     { hint: 'Pass the result with --pki-dir, or add --new-ca, after which every client needs a new certificate' })
+}
+
+/** Refuses to skip a minor version with a WAL, whose replay could fail. A snapshot gets a new member list. */
+export function checkReplayVersion (
+  { format, etcdVersion }: Pick<Restore['source'], 'format' | 'etcdVersion'>, { etcd: { version } }: RestoreTools
+): void {
+  if (format !== 'local' || etcdVersion === undefined || version === undefined) return
+  if (!isLaterMinorVersion(version, etcdVersion) || isUpgradeSupported(etcdVersion, formatMinorVersion(version))) return
+  throw new RefusedError(`refusing to restore: etcd ${formatVersion(version)} may lose the latest writes in the data ` +
+    `of ${etcdVersion}`, { code: 'UpgradeUnsafe', hint: `Restore with etcd ${etcdVersion}, and upgrade afterward` })
 }
 
 /**

@@ -14,6 +14,7 @@ import { asMemberOwner } from '../../member/state/member-file.ts'
 import { isSameCa } from '../../pki/authority.ts'
 import { NO_TRUST } from '../../pki/trust/trust.ts'
 import type { MemberIdentity } from '../bootstrap/staging.ts'
+import { tryCas } from '../bootstrap/trial.ts'
 import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
 import { applyStep, verifyStep } from '../plan/transaction.ts'
@@ -30,7 +31,9 @@ import type { SourceCluster } from './facts.ts'
 import { planAbandon, planFinish, RERUN_HINT, RESUME_NOTE } from './finish.ts'
 import type { RestoreHost, RestoreTools } from './host.ts'
 import { listJoinTokenIds, requireKeptTokens } from './kept-tokens.ts'
-import { checkCas, checkMemberConfig, checkResumedAddress, chooseCas, chooseRestoredIdentity } from './new-member.ts'
+import {
+  checkCas, checkMemberConfig, checkReplayVersion, checkResumedAddress, chooseCas, chooseRestoredIdentity
+} from './new-member.ts'
 import type { RestoredCas } from './new-member.ts'
 import type { FinishOptions } from './old-members.ts'
 import { listAppliedData } from './replay.ts'
@@ -175,7 +178,9 @@ async function runPreflight (restore: Restore, context: PlanContext): Promise<Pr
   const tokens = await checkTokens(restore, cas)
   const tools = await host.planTools(source.etcdVersion, context)
   const identity = await chooseRestoredIdentity(restore).finally(releasePreferredPorts)
+  checkReplayVersion(source, tools)
   checkCas(pki, identity)
+  if (request.pkiDir !== undefined) await tryCas([pki.etcdCa, pki.clusterCa], tools.etcd.sourcePath, context.signal)
   await checkDiskSpace(host.memberDir, source)
 
   const subject = { host, source, local, peerUrl: identity.peerUrl }

@@ -29,13 +29,15 @@ import { writeRestoreRecord } from '../../member/fencing/restore-record.ts'
 import { selectSharedFlags, writeClusterCache } from '../../member/state/cluster-cache.ts'
 import { MemberDir } from '../../member/state/directory.ts'
 import { updateMember } from '../../member/state/member-file.ts'
+import { createCa } from '../../pki/certificates.ts'
 import type { ClusterPki } from '../../pki/trust/trust.ts'
 import { readArchive } from '../backup/archive.ts'
 import { readFromStart } from '../backup/chunks.ts'
 import { createGuardedStream } from '../backup/disk-guard.ts'
 import { disableAuth, enableAuth, provisionMemberUser } from '../bootstrap/auth.ts'
-import { describeFirstMember, issueCertificates, withStagingEtcd } from '../bootstrap/staging.ts'
+import { describeFirstMember, issueCertificates, QUICK_ELECTION, withStagingEtcd } from '../bootstrap/staging.ts'
 import type { MemberIdentity, StagingEtcd, StagingOptions } from '../bootstrap/staging.ts'
+import { TRIAL_IDENTITY } from '../bootstrap/trial.ts'
 import type { PlanContext } from '../plan/context.ts'
 import { listDroppedSettings, SET_AGAIN_HINT } from './choices.ts'
 import { requireRoomForCopy } from './disk-space.ts'
@@ -56,8 +58,6 @@ const CALL_OPTIONS = { timeoutMs: 10_000 }
 const MAX_RANGES_PER_TXN = 64
 /** The trial start has its own ports and certificates. Preflight checks the real ones. */
 const ADDRESS_OR_TLS_FLAG = /^listen-|-file$|-allowed-(cn|hostname)$/
-/** Even a sole voter waits for up to one election timeout before it serves. */
-const QUICK_ELECTION = new Map([['heartbeat-interval', '10'], ['election-timeout', '50']])
 
 export interface RestoreSpec extends ReplaySpec {
   /** This and `predecessorId` are copied to the `RestoreRecord`. */
@@ -140,6 +140,26 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
   const { clusterId } = ids
   const record = { request, clusterId, revision, targets, issuedAtMs, predecessorId, viewerTokens }
   await writeRestoreRecord(stagingDir, record)
+}
+
+/**
+ * Restores a snapshot in an empty directory, with a CA of its own, and writes to the result.
+ * @throws LockkeeperError with the message of etcdutl or etcd
+ */
+export async function rehearseRestore (
+  snapshotFile: string, { etcdBinary, etcdutl }: Pick<RestoreSpec, 'etcdBinary' | 'etcdutl'>, directory: MemberDir,
+  signal: AbortSignal
+): Promise<void> {
+  const identity = TRIAL_IDENTITY
+  const { node: name, peerUrl } = identity
+  await requireRoomForCopy([snapshotFile], directory.path)
+  const restore = { snapshotFile, hasChecksum: true, etcdDir: directory.join('etcd'), name, peerUrl }
+  await restoreSnapshot(etcdutl, restore, signal)
+  const etcdCa = await createCa('etcd-ca')
+  await issueCertificates(directory, identity, { etcdCa })
+  const flags = listTrialFlags({ etcdFlags: ['--quota-backend-bytes=-1'], settings: {} })
+  const options = stagingOptions({ etcdBinary, identity }, directory, signal, flags)
+  await withStagingEtcd(options, async etcd => provisionMemberUser(etcd.endpoint, etcdCa))
 }
 
 /** Starts etcd with the flags of the real start, and replaces Lockkeeper's keys. */
@@ -292,7 +312,8 @@ async function extractSnapshot (format: BackupFormat, directory: MemberDir, opti
 }
 
 function stagingOptions (
-  { etcdBinary: binary, identity }: RestoreSpec, directory: MemberDir, signal: AbortSignal, args: readonly string[]
+  { etcdBinary: binary, identity }: Pick<RestoreSpec, 'etcdBinary' | 'identity'>, directory: MemberDir,
+  signal: AbortSignal, args: readonly string[]
 ): StagingOptions {
   return {
     binary,

@@ -1,9 +1,11 @@
-/** Verifies a backup as a restore does, but needs no cluster, and writes only a temporary copy of the database. */
+/** Verifies a backup as a restore does, but needs no cluster, and writes only temporary copies of the database. */
 import { open } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
-import { Readable } from 'node:stream'
+import { addAbortSignal, Readable } from 'node:stream'
 import { errorMessage, LockkeeperError, UsageError } from '../../lib/errors.ts'
-import { findInheritedCaProblem } from '../../pki/trust/validation.ts'
+import { selectBinary } from '../../member/etcd/binary.ts'
+import { readSnapshotCluster } from '../../member/storage/local-member.ts'
+import { findCaProblem } from '../../pki/trust/validation.ts'
 import { readArchive } from '../backup/archive.ts'
 import type { Backup, ReadOptions } from '../backup/archive.ts'
 import { checkDatabase, withDatabaseCheck } from '../backup/check.ts'
@@ -12,26 +14,32 @@ import { CHUNK_BYTES } from '../backup/chunks.ts'
 import { createScratchWriter, openScratchFile } from '../backup/disk-guard.ts'
 import { listContentWarnings, summarizeBackup, UNKNOWN_CONTENT } from '../backup/summary.ts'
 import type { BackupSummary, BackupWarning } from '../backup/summary.ts'
+import { withTrialDir } from '../bootstrap/trial.ts'
 import { describePath, detectFormat, HEADER_BYTES, invalidBackup, isArchive, requirePipedStdin } from './formats.ts'
 import { openSnapshot } from './source.ts'
+import { rehearseRestore } from './stage.ts'
 
-type VerifyOptions = CheckOptions & Pick<ReadOptions, 'onProgress'>
+export interface VerifyOptions extends CheckOptions, Pick<ReadOptions, 'onProgress'> {
+  /** The etcd that this host's services run, if any. */
+  readonly installedEtcd?: string | undefined
+}
 
 export interface VerifiedBackup extends BackupSummary {
   readonly warnings: readonly BackupWarning[]
 }
 
 /**
- * Reads a whole archive or etcd snapshot, and checks its checksums and its database.
+ * Reads a whole archive or etcd snapshot, and checks its checksums and its database, and starts etcd on that.
  * @param path a file, or `-` for stdin
  * @throws UsageError with the code `BackupInvalid` or `FileUnreadable`
  */
-export async function verifyBackup (path: string, options: VerifyOptions): Promise<VerifiedBackup> {
+export async function verifyBackup (path: string, given: VerifyOptions): Promise<VerifiedBackup> {
+  const options: VerifyOptions = { ...given, rehearse: async (file, etcdutl) => rehearse(file, etcdutl, given) }
   let file: FileHandle | undefined
   try {
     file = path === '-' ? undefined : await open(path)
     const source = file?.createReadStream({ highWaterMark: CHUNK_BYTES, autoClose: false }) ?? requirePipedStdin()
-    const { header, chunks, countBytes } = await peekHeader(source)
+    const { header, chunks, countBytes } = await peekHeader(addAbortSignal(given.signal, source))
     if (!isArchive(header)) {
       if (file !== undefined && (await file.stat()).isFile()) return await verifySnapshot(path, file, options)
       return await verifyPipedSnapshot(path, chunks, options)
@@ -43,11 +51,21 @@ export async function verifyBackup (path: string, options: VerifyOptions): Promi
     }
     return { ...summarizeBackup(path, countBytes(), backup), warnings: [...warnings, ...listWarnings(backup)] }
   } catch (cause) {
+    given.signal.throwIfAborted()
     if (cause instanceof LockkeeperError) throw cause
     throw new UsageError(`cannot read ${describePath(path)}: ${errorMessage(cause)}`, { code: 'FileUnreadable', cause })
   } finally {
     await file?.close()
   }
+}
+
+async function rehearse (
+  { fd }: FileHandle, etcdutl: string, { installedEtcd, scratchDir, signal }: VerifyOptions
+): Promise<void> {
+  // The file may have no name.
+  const path = `/proc/${process.pid}/fd/${fd}`
+  const { path: etcdBinary } = await selectBinary(installedEtcd, (await readSnapshotCluster(path)).version)
+  await withTrialDir(scratchDir, async directory => rehearseRestore(path, { etcdBinary, etcdutl }, directory, signal))
 }
 
 interface PeekedStream {
@@ -80,7 +98,7 @@ async function peekHeader (source: Readable): Promise<PeekedStream> {
 
 function listWarnings ({ manifest, cas }: Backup): BackupWarning[] {
   const warnings = listContentWarnings(manifest, cas)
-  const problem = manifest.standalone ? findInheritedCaProblem(cas) : undefined
+  const problem = manifest.standalone ? findCaProblem(cas) : undefined
   if (problem === undefined) return warnings
   return [...warnings, { code: 'CaUnusable', message: `a restore needs --pki-dir or --new-ca, because ${problem}` }]
 }

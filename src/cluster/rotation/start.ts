@@ -13,6 +13,7 @@ import { retryUntilOk } from '../../lib/poll.ts'
 import type { Result } from '../../lib/result.ts'
 import { describeResponse, postRotation } from '../../member/api/client.ts'
 import type { RotationGrant } from '../../member/api/rotation-schemas.ts'
+import { isOwnCa } from '../../member/certificates/ca-renewal.ts'
 import { renewCertificate } from '../../member/certificates/renewal.ts'
 import { withMemberEtcd } from '../../member/etcd/access.ts'
 import { assessAddresses } from '../../member/identity/address-probe.ts'
@@ -35,6 +36,7 @@ import type { NewCa, Rotation } from '../../pki/trust/rotation-record.ts'
 import { isRetired, requireIntact } from '../../pki/trust/trust.ts'
 import type { ClusterPki, StoredCa } from '../../pki/trust/trust.ts'
 import { findCaProblem } from '../../pki/trust/validation.ts'
+import { tryCasOnMember } from '../bootstrap/trial.ts'
 import { awaitReadiness } from './readiness.ts'
 import { findReplacementBlocker } from './rules.ts'
 
@@ -65,7 +67,7 @@ interface CreationOptions {
 /**
  * Makes this member the first of a rotation, unless it is in one already.
  * @param pki the new CAs
- * @throws RefusedError before anything has changed
+ * @throws RefusedError or PkiError before anything has changed
  */
 export async function createRotation (
   memberDir: MemberDir, member: ActiveMember, pki: ClusterPki, { isChosen, servers, confirm, onWait }: CreationOptions
@@ -84,6 +86,7 @@ export async function createRotation (
   const next = { etcd: await crossSign(pki.etcdCa, old.etcd), cluster: await crossSign(pki.clusterCa, old.cluster) }
   const urls = { members: stored.members.flatMap(({ peerUrls, clientUrls }) => [...peerUrls, ...clientUrls]), servers }
   await requireUsableCas(memberDir, { old, next }, urls)
+  if (isChosen) await tryCasOnMember(memberDir, [pki.etcdCa, pki.clusterCa])
 
   let readiness = await awaitReadiness(memberDir, member, onWait)
   if (readiness.kind === 'ask') {
@@ -154,6 +157,8 @@ export async function joinRotation (memberDir: MemberDir, member: ActiveMember, 
   const isOwnCluster = grant.clusterId === member.clusterId && isVouchedFor
   if (!isOwnCluster) throw refuseRotation(START, { summary: 'the token is for another cluster', hint: TOKEN_HINT })
   await requireUsableCas(memberDir, { old, next: grant }, { members: [member.peerUrl, member.clientUrl], servers: [] })
+  // This node may have another version of etcd than the first.
+  await tryCasOnMember(memberDir, [grant.etcd, grant.cluster].filter(({ cert }) => !isOwnCa(cert)))
   const begun = await begin(memberDir, member, { bearer: token.bearer, servers: listServers(token) }, old, grant)
   if (begun.bearer !== token.bearer) throw refuseOtherRotation()
 }

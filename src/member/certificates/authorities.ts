@@ -18,6 +18,7 @@ import type { OfferedCa } from '../../pki/trust/pki-dir.ts'
 import { hasRotationRecord } from '../../pki/trust/rotation-record.ts'
 import { defineStatement } from '../../pki/trust/statement.ts'
 import { isRetired } from '../../pki/trust/trust.ts'
+import type { StoredCa } from '../../pki/trust/trust.ts'
 import { expiresAfter, readValidity } from '../../pki/validity.ts'
 import { readTrust } from '../state/certificates.ts'
 import type { MemberDir } from '../state/directory.ts'
@@ -79,9 +80,12 @@ export function describeCaExpiry (ca: { readonly name: string, readonly cert: st
 /**
  * Renews a member's CAs on its own disk. Changes nothing unless all of them can be renewed or kept. Idempotent.
  * @param offered the files in `--pki-dir`, if that is given
+ * @param tryCa rejects unless etcd works with a CA from those files
  * @throws RefusedError with the code `CaNotRenewable`
  */
-export async function renewCas (memberDir: MemberDir, offered: readonly OfferedCa[] | undefined): Promise<void> {
+export async function renewCas (
+  memberDir: MemberDir, offered: readonly OfferedCa[] | undefined, tryCa: (ca: StoredCa) => Promise<void>
+): Promise<void> {
   if (hasRotationRecord(memberDir)) {
     throw new RefusedError('cannot renew the CA: it is being rotated', {
       code: 'CaNotRenewable', hint: 'To see what is left to do, run `lockkeeper status`'
@@ -100,7 +104,10 @@ export async function renewCas (memberDir: MemberDir, offered: readonly OfferedC
     if (renewal.kind === 'refuse') {
       throw new RefusedError(`cannot renew the ${formatCa(ca)}: ${renewal.cause}`, { code: 'CaNotRenewable' })
     }
-    if (renewal.kind === 'install') renewed.push(renewal.cert)
+    if (renewal.kind === 'install') {
+      await tryCa({ cert: renewal.cert, key: ca.key })
+      renewed.push(renewal.cert)
+    }
     if (renewal.kind !== 'reissue') continue
     const reissued = await reissueCa({ cert: ca.cert, key: renewal.key })
     renewed.push(mergeBundles([reissued, ca.cert]))

@@ -10,7 +10,6 @@ import {
   preferRenewed, subjectKeyId, validateCa
 } from '../../pki/authority.ts'
 import type { Usage } from '../../pki/authority.ts'
-import { listExtensionProblems } from '../../pki/extensions.ts'
 import { parseBundle } from '../../pki/pem.ts'
 import type { OfferedCa } from '../../pki/trust/pki-dir.ts'
 import { expiresAfter, isCaRenewalDue, readValidity } from '../../pki/validity.ts'
@@ -108,10 +107,7 @@ function validateReplacement (installed: string, renewed: string, ca: InstalledC
   if (maxPathLength(new X509Certificate(renewed)) < intermediatesBelow) {
     return `the path length of ${name} does not allow the CAs below it`
   }
-  // The cluster works with the extensions that the installed version has.
-  const tolerated = listExtensionProblems(before)
-  const added = listExtensionProblems(new X509Certificate(renewed)).find(problem => !tolerated.includes(problem))
-  return added ?? validateCa(renewed, ca.usages.filter(usage => allowsUsage(before, usage)))
+  return validateCa(renewed, ca.usages.filter(usage => allowsUsage(before, usage)))
 }
 
 /** An issuer that is not in the bundle can be compared only by its name and key ID. */
@@ -136,7 +132,8 @@ export function findLatestVersion (ca: string, bundle: string): string | undefin
   return versions.find(version => !versions.some(other => expiresAfter(other, version)))
 }
 
-function isOwnCa (cert: string): boolean {
+/** Reports whether a CA is named and signed like those that Lockkeeper generates. */
+export function isOwnCa (cert: string): boolean {
   const ca = new X509Certificate(cert)
   return OWN_SUBJECT.test(ca.subject) && isSignedBy(ca, ca)
 }

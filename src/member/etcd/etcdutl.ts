@@ -28,12 +28,6 @@ const REVISIONS_PER_MS = 50
 
 const parseStatus = jsonParser({ type: 'object', properties: { revision: NUMBER }, required: ['revision'] })
 
-/** Failures of the host, which say nothing about the data. */
-const HOST_FAILURE = /out of memory|cannot allocate memory|permission denied|no such file or directory/
-
-/** etcdutl has run, and has reported an error in its input, or crashed on it. */
-export class EtcdutlRejection extends LockkeeperError {}
-
 interface SnapshotRestore {
   readonly snapshotFile: string
   /** False for a database that was copied from a data directory, which has no checksum. */
@@ -108,7 +102,7 @@ export async function hasV2Data (
 /**
  * Checks every page of a snapshot's database, and returns its last revision. A restore begins with this.
  * @param snapshot a path, or an open file, which need not have a name
- * @throws EtcdutlRejection if it is damaged
+ * @throws LockkeeperError with etcdutl's message
  */
 export async function inspectSnapshot (
   etcdutl: string, snapshot: string | FileHandle, signal: AbortSignal
@@ -163,7 +157,8 @@ async function run (etcdutl: string, args: readonly string[], signal: AbortSigna
     })
   if (child.exitCode === 0) return stdout
   const reported = /^(?:Error|panic|fatal error): (.*)/m.exec(stderr)?.[1]
-  if (reported !== undefined && !HOST_FAILURE.test(reported)) throw new EtcdutlRejection(`${failed}: ${reported}`)
-  const detail = reported ?? child.signalCode ?? (stderr.trim() || `exit status ${child.exitCode}`)
+  // For a bad memory access, Go reports only "fault", and names the signal on another line.
+  const fault = reported === 'fault' ? /^\[(signal \w+)/m.exec(stderr)?.[1] : undefined
+  const detail = fault ?? reported ?? child.signalCode ?? (stderr.trim() || `exit status ${child.exitCode}`)
   throw new LockkeeperError(`${failed}: ${detail}`)
 }

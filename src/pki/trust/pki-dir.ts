@@ -72,7 +72,7 @@ async function locateBootstrapCas (pkiDir: string): Promise<Record<'cluster' | '
 }
 
 /** Reads and validates the CAs that are there. The directory may be that of a node in the middle of a rotation. */
-async function readCas (pkiDir: string): Promise<Partial<Record<keyof ClusterPki, CertifiedKey | undefined>>> {
+export async function readCas (pkiDir: string): Promise<Partial<Record<keyof ClusterPki, CertifiedKey | undefined>>> {
   const files = await locateBootstrapCas(pkiDir)
   const stored = { ca: await readPair(files.etcd), clusterCa: await readPair(files.cluster) }
   const { ca, clusterCa } = withoutTransition(stored)

@@ -1,11 +1,10 @@
-/** The checks that every CA passes before a cluster begins to depend on it. These functions perform no I/O. */
-import type { X509Certificate } from 'node:crypto'
-import {
-  buildChain, formatName, isSameCa, isSignedBy, maxPathLength, permittedBy, USAGE_OIDS, validateCa
-} from '../authority.ts'
+/**
+ * The checks of a CA that a trial with etcd cannot make, or that word a common cause. A trial has only this host's
+ * names, and trusts the CA itself, whereas a client may trust only its root. These functions perform no I/O.
+ */
+import { buildChain, formatName, isSameCa, isSignedBy, maxPathLength, permittedBy, validateCa } from '../authority.ts'
 import type { Usage } from '../authority.ts'
-import { MEMBER_PROFILE, subjectAltNames } from '../certificates.ts'
-import { listExtensionProblems } from '../extensions.ts'
+import { MEMBER_PROFILE } from '../certificates.ts'
 import { parseBundle } from '../pem.ts'
 import type { Trust } from './trust.ts'
 
@@ -19,66 +18,34 @@ interface NeededNames {
 }
 
 /**
- * Checks the expiry, the usages, the extensions, the path length and the name constraints of both CAs.
+ * Checks the expiry, the usages, the path length and the name constraints of both CAs.
  * @returns a message with the CA's subject and a remedy, or undefined if both are usable
  */
-export function findCaProblem (trust: Trust, names: Partial<NeededNames> = {}): string | undefined {
-  return validateBoth(trust, names, validateBundle)
-}
-
-/**
- * Like {@link findCaProblem}, for CAs with which a cluster has already run. It allows unlisted extensions, because the
- * backups of that cluster must stay restorable. A restore's trial start shows whether etcd accepts them.
- */
-export function findInheritedCaProblem (trust: Trust, names: Partial<NeededNames> = {}): string | undefined {
-  return validateBoth(trust, names, validateChain)
-}
-
-function validateBoth (
-  { ca, clusterCa }: Trust, { etcd = [], api = [] }: Partial<NeededNames>, validate: typeof validateChain
+export function findCaProblem (
+  { ca, clusterCa }: Trust, { etcd = [], api = [] }: Partial<NeededNames> = {}
 ): string | undefined {
-  const etcdProblem = ca && validate(ca.cert, MEMBER_PROFILE.usages, [LOOPBACK, ...etcd])
-  return etcdProblem ?? (clusterCa && validate(clusterCa.cert, ['server'], api))
+  const etcdProblem = ca && validateBundle(ca.cert, MEMBER_PROFILE.usages, [LOOPBACK, ...etcd])
+  return etcdProblem ?? (clusterCa && validateBundle(clusterCa.cert, ['server'], api))
 }
 
 /** Like {@link findCaProblem}, for the PEM bundle of one CA. */
 export function validateBundle (
   bundle: string, usages: readonly Usage[], names: readonly string[] = []
 ): string | undefined {
-  const [extensionProblem] = buildChain(bundle).flatMap(listExtensionProblems)
-  return extensionProblem ?? validateChain(bundle, usages, names)
-}
-
-function validateChain (bundle: string, usages: readonly Usage[], names: readonly string[]): string | undefined {
   const chain = buildChain(bundle)
   if (chain[0] === undefined) return 'a CA file has no PEM certificate. Replace it'
-  const invalid = validateCa(bundle, usages) ?? findUsageProblem(chain, usages)
+  const invalid = validateCa(bundle, usages)
   if (invalid !== undefined) return invalid
   const name = `"${formatName(chain[0].subject)}"`
   const limiting = chain.find((link, casBelow) => maxPathLength(link) < casBelow)
   if (limiting !== undefined) {
     return `the path length of "${formatName(limiting.subject)}" does not allow ${name} below it. Use another issuer`
   }
-  const violating = chain.find((link, index) =>
-    !subjectAltNames(String(link)).every(permittedBy(chain.slice(index + 1).join(''))))
-  if (violating !== undefined) {
-    return `"${formatName(violating.subject)}" has a name that its issuer does not permit. Have it issued without that`
-  }
   const isPermitted = permittedBy(bundle)
   const forbidden = [...new Set(names)].filter(host => !isPermitted(host))
   if (forbidden.length === 0) return undefined
   return `the name constraints of ${name} do not permit ${forbidden.join(', ')}, which the nodes need. ` +
     'Reissue it so that they do'
-}
-
-/** OpenSSL applies the extended key usage of every CA in a chain, and does not accept `anyExtendedKeyUsage`. */
-function findUsageProblem (chain: readonly X509Certificate[], usages: readonly Usage[]): string | undefined {
-  const limiting = chain.find(link => {
-    const oids = link.keyUsage as readonly string[] | undefined
-    return oids !== undefined && !usages.every(usage => oids.includes(USAGE_OIDS[usage]))
-  })
-  return limiting && `the extended key usage of "${formatName(limiting.subject)}" must list ` +
-    `${usages.map(usage => `${usage}Auth`).join(' and ')}. Have it issued with that`
 }
 
 /**

@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { bootstrapCluster, canBootstrapIn, splitSharedFlags } from '../../cluster/bootstrap/bootstrap.ts'
+import { tryCas } from '../../cluster/bootstrap/trial.ts'
 import { findUnfinishedRestore } from '../../cluster/restore/source.ts'
 import { defaultDataDir } from '../../config/options.ts'
 import { parseSettings } from '../../config/settings.ts'
@@ -122,7 +123,9 @@ export async function bootstrapVolume (context: PodContext): Promise<void> {
   logger.info({ event: 'bootstrapping', node: pod.name }, 'every volume is empty; bootstrapping a cluster')
   const spec = { memberDir, name: pod.name, peerUrl: podUrl(pod, PEER_PORT), settings: listChartSettings(context) }
   const rootPassword = await readRootPassword(pod)
-  await bootstrapCluster({ ...spec, rootPassword, pki: await createClusterPki(flags.pkiDir) }, signal)
+  const pki = await createClusterPki(flags.pkiDir)
+  if (flags.pkiDir !== undefined) await tryCas([pki.etcdCa, pki.clusterCa], undefined, signal)
+  await bootstrapCluster({ ...spec, rootPassword, pki }, signal)
 }
 
 /** Renames the data of a cluster that has never served. */

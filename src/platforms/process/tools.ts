@@ -10,7 +10,7 @@ import { findEtcdutl } from '../../member/etcd/etcdutl.ts'
  * @throws LockkeeperError with the code `EtcdNotFound`
  */
 export async function findTools (etcdVersion: string | undefined): Promise<RestoreTools> {
-  const { path } = await selectBinary(undefined, etcdVersion)
+  const { path, version } = await selectBinary(undefined, etcdVersion)
   const etcdutl = await findEtcdutl(path)
   if (etcdutl === undefined) {
     throw new UsageError(`cannot restore: there is no etcdutl 3.5.10 or newer next to ${path} or on PATH. It is ` +
@@ -18,5 +18,5 @@ export async function findTools (etcdVersion: string | undefined): Promise<Resto
   }
   const stage: RestoreTools['stage'] = async (spec, backup, context) =>
     stageRestore(spec, { ...context, backupFd: backup?.fd })
-  return { steps: [], etcd: { path, sourcePath: path }, etcdutl, stage }
+  return { steps: [], etcd: { path, sourcePath: path, version }, etcdutl, stage }
 }

@@ -1,8 +1,9 @@
 /** Backs up a growing cluster, and a damaged member. test/long/restore/saving.test.ts covers the rest. */
 import { execFileSync, spawnSync } from 'node:child_process'
 import type { SpawnSyncReturns } from 'node:child_process'
+import { hash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
-import { open, readdir, readFile, rename } from 'node:fs/promises'
+import { open, readdir, readFile, rename, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { readArchive } from '../../../src/cluster/backup/archive.ts'
@@ -13,7 +14,7 @@ import { databasePath } from '../../../src/member/storage/local-member.ts'
 import { findTestEtcd } from '../../support/etcd.ts'
 import { createRawClient } from '../../support/raw-client.ts'
 import { RunNode } from '../../support/run-node.ts'
-import { commandLine, createJoinToken, lockkeeper, temporaryDirectory } from '../../support/server.ts'
+import { commandLine, createJoinToken, lockkeeper, startCommand, temporaryDirectory } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
 
 const PAGE_BYTES = 4_096
@@ -101,4 +102,28 @@ t.test('a backup of a damaged database is not verified, displaces nothing, and i
   for (const input of [piped.stdout, extract(piped.stdout)]) {
     t.match(verify(input), { status: 2, stderr: 'database is damaged' })
   }
+})
+
+t.test('`backup verify` starts etcd, which finds a damaged lease, and leaves no copy', { skip }, async t => {
+  const node = await RunNode.create(t, 'a')
+  await node.run(['--dev'])
+  const pki = (name: string): string => join(node.dataDir, 'member', 'pki', name)
+  const tls = { ca: pki('ca.crt'), cert: pki('etcd.crt'), key: pki('etcd.key') }
+  const { client } = createRawClient(t, (await node.readMember()).clientUrl, tls)
+  await client.leaseClient.leaseGrant({ TTL: 99_999 })
+  const snapshot = execFileSync('tar', ['-xzOf', await node.backUp(), 'snapshot.db'])
+  const database = snapshot.subarray(0, -32)
+  const encodedTtl = Buffer.from([0x10, 0x9f, 0x8d, 0x06])
+  while (database.includes(encodedTtl)) database.writeUInt8(0x17, database.indexOf(encodedTtl))
+  const directory = await temporaryDirectory(t)
+  const path = join(directory, 'snapshot.db')
+  await writeFile(path, Buffer.concat([database, hash('sha256', database, 'buffer')]))
+
+  const verify = startCommand(t, ['backup', 'verify', path], { TMPDIR: directory })
+  t.equal(await verify.exited, 2)
+  t.match(verify.output(), /database is damaged.*lease/s)
+  const withoutEtcd = startCommand(t, ['backup', 'verify', path], { LOCKKEEPER_ETCD_BINARY: '/bin/false' })
+  await withoutEtcd.exited
+  t.match(withoutEtcd.output(), 'The checksums match in')
+  t.same((await readdir(directory)).filter(name => name.startsWith('lockkeeper')), [])
 })

@@ -9,10 +9,12 @@ import type { Plan } from '../../../../src/cluster/plan/plan.ts'
 import { applyStep, runTransaction } from '../../../../src/cluster/plan/transaction.ts'
 import { PLAIN_HOST } from '../../../../src/cluster/restore/host.ts'
 import type { RestoreHost, RestoreTools } from '../../../../src/cluster/restore/host.ts'
+import { checkReplayVersion } from '../../../../src/cluster/restore/new-member.ts'
 import type { RestoreRequest } from '../../../../src/cluster/restore/request.ts'
 import * as source from '../../../../src/cluster/restore/source.ts'
 import type { RestoreSpec } from '../../../../src/cluster/restore/stage.ts'
 import type { KnownCluster, SurveyedCluster } from '../../../../src/cluster/restore/survey.ts'
+import { parseVersion } from '../../../../src/etcd/version.ts'
 import { readFence, saveRecords } from '../../../../src/member/fencing/files.ts'
 import * as orders from '../../../../src/member/fencing/orders.ts'
 import { signRecord } from '../../../../src/member/fencing/records.ts'
@@ -168,6 +170,7 @@ async function loadPlanner (t: Test): Promise<Planner> {
     },
     'member/fencing/orders.ts': { ...orders, sendNotice: deliver('notice'), orderStop: deliver('order') },
     'member/etcd/check-config.ts': { checkEtcdConfig: async () => undefined },
+    'cluster/bootstrap/trial.ts': { tryCas: async () => undefined },
     'member/storage/disk.ts': { ...disk, readFreeSpace: async () => ({ freeBytes: Infinity }) },
     'cluster/backup/schedule.ts': { backUpNow: async () => site.onBackup() },
     'cluster/backup/create.ts': {}
@@ -485,6 +488,18 @@ t.test('a restore keeps each setting, or names it in the plan', async t => {
     await apply(plan)
     t.strictSame(site.staged?.settings, kept, name)
     t.equal(/^Discard these settings .*?: (.*)/m.exec(plan.preview?.join('\n') ?? '')?.[1], discarded, name)
+  }
+})
+
+t.test('only a WAL is not restored with an etcd that skips a minor version', async t => {
+  const cases = [
+    ['local', '3.5', true], ['local', '3.6', false], ['local', '3.7', false], ['archive', '3.5', false]
+  ] as const
+  for (const [format, etcdVersion, isRefused] of cases) {
+    const tools = { etcd: { version: parseVersion('3.7.4') } } as RestoreTools
+    const check = (): void => { checkReplayVersion({ format, etcdVersion }, tools) }
+    if (isRefused) t.throws(check, { code: 'UpgradeUnsafe' })
+    else t.doesNotThrow(check, `${format} of ${etcdVersion}`)
   }
 })
 

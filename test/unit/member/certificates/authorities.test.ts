@@ -35,7 +35,7 @@ t.test('a renewed CA reaches the other nodes, and no client can undo or forge a 
   await syncCas(keyless, store)
   t.equal(await readCaExpiry(keyless), oldExpiry, 'a record with a wrong signature is ignored')
 
-  await renewCas(first, undefined)
+  await renewCas(first, undefined, async () => undefined)
   const newExpiry = await readCaExpiry(first)
   t.not(newExpiry, oldExpiry)
   await syncCas(first, store)
@@ -51,7 +51,7 @@ t.test('a renewed CA reaches the other nodes, and no client can undo or forge a 
 t.test('a renewal is published although other syncs write at the same time', async t => {
   const { store } = createFakeCluster([])
   const [first, second] = [await createNode(t, ca.key), await createNode(t, ca.key)]
-  await renewCas(first, undefined)
+  await renewCas(first, undefined, async () => undefined)
   const rivals = [second, first]
   const contested: Store = Object.assign(Object.create(store) as Store, {
     async txn (...args: Parameters<Store['txn']>) {
@@ -89,6 +89,6 @@ t.test('a repeated bootstrap rejects a --pki-dir that it would ignore', async t 
   await t.resolves(offer(ca.cert))
   await t.rejects(offer(await reissueCa(ca, new Date(Date.now() - 3_600_000))), /cert renew-ca/)
   await t.rejects(offer((await createCa('etcd-ca')).cert), /not a CA of this one/)
-  await renewCas(memberDir, undefined)
+  await renewCas(memberDir, undefined, async () => undefined)
   await t.resolves(offer(ca.cert), 'the original directory still works after a renewal')
 })

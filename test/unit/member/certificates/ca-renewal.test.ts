@@ -72,7 +72,6 @@ t.test('a renewal must not change which certificates are accepted', async t => {
   for (const [extension, cause] of [
     ['nameConstraints=critical,permitted;DNS:example.com', /name constraints/],
     ['subjectKeyIdentifier=01:02:03', /key identifier/],
-    ['1.2.3.4=critical,ASN1:NULL', /critical extension 1\.2\.3\.4/],
     ['extendedKeyUsage=serverAuth', /client/]
   ] as const) {
     await writeFile(join(directory, 'extensions'), extension)

@@ -19,8 +19,7 @@ import {
   toTransitionalBundle
 } from '../../../../src/pki/trust/trust.ts'
 import type { Trust } from '../../../../src/pki/trust/trust.ts'
-import { findCaProblem, findInheritedCaProblem, withoutTransition } from '../../../../src/pki/trust/validation.ts'
-import { SUPPORTED_EXTENSIONS, UNSUPPORTED_EXTENSIONS } from '../../../support/ca-extensions.ts'
+import { findCaProblem, withoutTransition } from '../../../../src/pki/trust/validation.ts'
 import { newCa, permitOnly } from '../../../support/pki-shapes.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
@@ -131,34 +130,6 @@ t.test('a CA that would cut a member off is refused', async t => {
       findCaProblem({ ca: { cert: etcd }, clusterCa: { cert: cluster } }, { etcd: ['127.0.0.2'], api: ['192.0.2.1'] })
     if (expected === undefined) t.equal(problem, undefined, name)
     else t.match(problem, expected, name)
-  }
-})
-
-t.test('a CA and its issuers may have only the extensions that Go and OpenSSL are known to accept', async t => {
-  for (const [name, extension] of Object.entries({ ...SUPPORTED_EXTENSIONS, ...UNSUPPORTED_EXTENSIONS })) {
-    const ca = await newCa('root', { extensions: [extension] })
-    const below = await newCa('below', { issuer: ca })
-    const trusts = [
-      { ...NO_TRUST, ca }, { ...NO_TRUST, clusterCa: ca }, { ...NO_TRUST, ca: { cert: below.cert + ca.cert } }
-    ]
-    const isSupported = name in SUPPORTED_EXTENSIONS
-    t.same(trusts.map(trust => findCaProblem(trust) === undefined), trusts.map(() => isSupported), name)
-  }
-})
-
-t.test('a CA with which a cluster has run stays restorable, whatever its extensions', async t => {
-  const unlisted = new x509.Extension('1.3.6.1.4.1.32473.1', true, new Uint8Array([5, 0]))
-  const ca = await newCa('root', { extensions: [unlisted] })
-  t.match(findCaProblem({ ...NO_TRUST, ca }), /critical extension/)
-  t.equal(findInheritedCaProblem({ ...NO_TRUST, ca }), undefined)
-})
-
-t.test('the names of an intermediate CA must be permitted too', async t => {
-  const issuer = await newCa('root', { extensions: [permitOnly({ dNSName: 'example.com' })] })
-  for (const [value, isPermitted] of [['ca.example.com', true], ['ca.example.org', false]] as const) {
-    const extensions = [new x509.SubjectAlternativeNameExtension([{ type: 'dns', value }])]
-    const { cert } = await newCa('below', { issuer, extensions })
-    t.equal(findCaProblem({ ...NO_TRUST, ca: { cert: cert + issuer.cert } }) === undefined, isPermitted, value)
   }
 })
 
