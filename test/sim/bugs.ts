@@ -172,6 +172,51 @@ export const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     file: 'src/admission/maintenance.ts',
     from: /await proveBeforeStop\(deps, \{ view, lock \}.*\)/,
     to: '{ ok: true, value: view }'
+  }],
+  'a restarting voter that counts toward quorum': [{
+    file: 'src/admission/rules/quorum.ts',
+    from: 'member.ready && isStarted(member) && !isInMaintenance(view, member)',
+    to: 'member.ready && isStarted(member) && (!isInMaintenance(view, member) || view.maintenance.isRestart)'
+  }],
+  'a restart that does not wait for another': [{
+    file: 'src/admission/rules/restart.ts',
+    from: /restart: Infinity(?=,\s+operator: turnTimeoutMs)/,
+    to: 'restart: 0'
+  }],
+  'a restart that passes in another member\'s turn': [{
+    file: 'src/admission/rules/maintenance.ts',
+    from: 'turn?.memberId === member.id',
+    to: 'turn !== undefined'
+  }],
+  'a restart\'s turn without a lease': [{
+    file: 'src/admission/state/maintenance.ts',
+    from: /await store\.leaseGrant\(ttlMs, \w+\)/,
+    to: 'ok(undefined)'
+  }],
+  'a restart that ends an operator\'s turn': [{
+    file: 'src/admission/rules/maintenance.ts',
+    from: 'if (!mayEndKind)',
+    to: 'if (false)'
+  }],
+  'a second user who takes over a turn': [{
+    file: 'src/admission/rules/maintenance.ts',
+    from: 'turn?.user === user',
+    to: 'true'
+  }],
+  'a waiting end that deletes a repeated turn': [{
+    file: 'src/admission/rules/maintenance.ts',
+    from: 'return turn.modRevision !== modRevision',
+    to: 'return false'
+  }],
+  'an end that ignores what happened while it could not reach etcd': [{
+    file: 'src/admission/rules/maintenance.ts',
+    from: 'turn.repeatedAt ?? turn.since',
+    to: 'turn.since'
+  }],
+  'a waiting end that deletes the turn of a second restart': [{
+    file: 'src/admission/maintenance.ts',
+    from: 'start = { modRevision: verdict.turn.modRevision }',
+    to: 'if (request.isRestart !== true) start = { modRevision: verdict.turn.modRevision }'
   }]
 }
 
@@ -197,5 +242,19 @@ export const DETECTING_SCENARIOS: Readonly<Record<string, readonly string[]>> = 
     ['--history', 'a running voter in maintenance does not count toward a removal'],
   'a voter in maintenance that counts as dead': ['--history', 'a voter in maintenance is not removed as dead'],
   'the maintenance of a pending member': ['--history', 'a learner that is down gets no maintenance'],
-  'a maintenance that begins without a proof': ['--history', 'a stalled voter does not count toward a maintenance']
+  'a maintenance that begins without a proof': ['--history', 'a stalled voter does not count toward a maintenance'],
+  'a restarting voter that counts toward quorum':
+    ['--history', 'a voter that is about to restart does not count toward a removal'],
+  'a restart that does not wait for another': ['--history', 'hosts that restart at once take turns'],
+  'a restart that passes in another member\'s turn': ['--history', 'hosts that restart at once take turns'],
+  'a restart\'s turn without a lease':
+    ['--history', 'a restart whose turn is never ended holds up the next only until its lease runs out'],
+  'a restart that ends an operator\'s turn':
+    ['--history', 'a restart passes in an operator\'s turn, and leaves it in place'],
+  'a second user who takes over a turn': ['--history', 'a second user waits for the turn'],
+  'a waiting end that deletes a repeated turn': ['--history', 'a waiting end spares a repeated begin'],
+  'an end that ignores what happened while it could not reach etcd':
+    ['--history', 'an end that could not reach etcd spares a repeated begin'],
+  'a waiting end that deletes the turn of a second restart':
+    ['--history', 'a waiting end spares the turn of a second restart']
 }

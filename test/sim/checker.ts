@@ -7,7 +7,6 @@ import type { JoinResult } from '../../src/admission/responses.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
 import type { JoinRecord, LockValue, Maintenance, QueueEntry, RefusalReason } from '../../src/admission/rules/types.ts'
 import { LOCK_KEY } from '../../src/admission/state/join-lock.ts'
-import { MAINTENANCE_KEY } from '../../src/admission/state/maintenance.ts'
 import { PAUSE_KEY } from '../../src/admission/state/pause.ts'
 import { QUEUE_PREFIX } from '../../src/admission/state/queue.ts'
 import { RECORDS_PREFIX } from '../../src/admission/state/records.ts'
@@ -24,6 +23,7 @@ import type { SimulatedJoiner } from './joiner.ts'
 import type { Network } from './network.ts'
 import { countResponse } from './rule-counts.ts'
 import type { SimulatedServer } from './server.ts'
+import { TURN_KEY, TurnChecker } from './turn-checker.ts'
 
 export type Invariant =
   /** At most one member is pending. */
@@ -54,10 +54,14 @@ export type Invariant =
   /** Defragmentation starts only if all voters are connected, and excludes membership changes. */
   | 'safe-defrag'
   /**
-   * No step leaves a quorum that needs a member in maintenance, unless the operator accepted the outage of one or two
-   * voters. One member at a time is in maintenance, until it has caught up, and it is never removed as dead.
+   * No step leaves a quorum that needs a member in its turn of either kind, unless the operator accepted that. An `end`
+   * waits until the member has caught up, and the member is never removed as dead.
    */
   | 'safe-maintenance'
+  /** A turn has one member, and an operator's turn has one holder. Only that member is told to go down. */
+  | 'single-holder'
+  /** A turn ends only with its member, with a restart's lease, or by an `end` that started after its last `begin`. */
+  | 'justified-end'
   /** The reason for a refusal matches the state of the cluster. */
   | 'justified-refusal'
   /** Every wait response has an explanation and a retry delay of 1 to 60 seconds. */
@@ -67,13 +71,6 @@ export interface Violation {
   readonly invariant: Invariant
   readonly atMs: number
   readonly message: string
-}
-
-/** The maintenance that is stored in etcd. */
-interface Turn {
-  readonly memberId: MemberId
-  readonly sinceMs: number
-  readonly revision: number
 }
 
 /** Servers trust a probe for one second (docs/protocol.md). The extra 100 ms covers the probe's latency. */
@@ -106,7 +103,7 @@ export function formatViolation ({ invariant, message }: Violation): string {
   return `violation: [${invariant}] ${message}`
 }
 
-function isMaintenanceKey (key: unknown): boolean { return String(key) === KEY_PREFIX + MAINTENANCE_KEY }
+function isMaintenanceKey (key: unknown): boolean { return String(key) === TURN_KEY }
 
 /** Observes every etcd call, membership change and join response of a run, and collects the violations. */
 export class InvariantChecker {
@@ -115,12 +112,10 @@ export class InvariantChecker {
   unavoidableRaces = 0
   joiners: readonly SimulatedJoiner[] = []
   readonly changeCounts = { add: 0, promote: 0, remove: 0 }
+  readonly turns: TurnChecker
   #lastUnpausedMs = 0
   #lastFullMs = -Infinity
   #fifoSuspendedUntilMs = -Infinity
-  #turn: Turn | undefined
-  readonly #acceptedOutages = new Set<MemberId>()
-  readonly #forcedEnds = new Set<MemberId>()
   /** Like `#lastRequestMs`, but only for requests from the host that the peer URL names. */
   readonly #lastOwnRequestMs = new Map<string, number>()
   readonly #authorizedRemovals = new Set<MemberId>()
@@ -148,24 +143,17 @@ export class InvariantChecker {
   readonly #policy: Policy
   readonly #trace: (line: string) => void
 
-  constructor ({ simulation, network, etcd }: Environment, policy: Policy, trace: (line: string) => void) {
+  constructor (environment: Environment, policy: Policy, trace: (line: string) => void) {
+    const { simulation, network, etcd } = environment
+    this.turns = new TurnChecker(environment, (invariant, message) => { this.report(invariant, message) })
     this.#simulation = simulation
     this.#network = network
     this.#etcd = etcd
     this.#policy = policy
     this.#trace = trace
     etcd.onMembershipChange = change => { this.#onMembershipChange(change) }
-    etcd.onKeysChanged = keys => { if (keys.some(isMaintenanceKey)) this.#onTurnChange() }
+    etcd.onKeysChanged = keys => { if (keys.some(isMaintenanceKey)) this.turns.onKeyChanged() }
   }
-
-  /** The member that the maintenance key names, even if it has been removed. */
-  get memberInMaintenance (): MemberId | undefined { return this.#turn?.memberId }
-
-  /** Records that an operator accepts the outage of one or two voters during a member's maintenance. */
-  acceptOutage (id: MemberId): void { this.#acceptedOutages.add(id) }
-
-  /** Records that an operator ends a member's maintenance whatever its state. */
-  authorizeForcedEnd (id: MemberId): void { this.#forcedEnds.add(id) }
 
   /** Records a violation. */
   report (invariant: Invariant, message: string): void {
@@ -217,7 +205,7 @@ export class InvariantChecker {
     const isDegraded = nodes.some(a => nodes.some(b => !a || !b || nowMs - etcd.lastConnectedMs(a, b) > PROBE_GRACE_MS))
     const hasLearner = etcd.alarm === undefined && etcd.members.some(isPending)
     if (isDegraded || hasLearner) this.report('safe-defrag', `${server.name} defragmented an unstable cluster`)
-    if (etcd.voters.some(voter => this.#mustCountAsDown(voter))) {
+    if (etcd.voters.some(voter => this.#hasTurn(voter))) {
       this.report('safe-maintenance', `${server.name} defragmented while a voter was in maintenance`)
     }
   }
@@ -320,31 +308,11 @@ export class InvariantChecker {
     } else this.#checkQuorumInMaintenance(action, members, isReady)
   }
 
-  #onTurnChange (): void {
-    const previous = this.#turn
-    const pair = this.#etcd.store.pairs.get(KEY_PREFIX + MAINTENANCE_KEY)
-    if (pair === undefined) { this.#turn = undefined; return }
-    const { memberId } = JSON.parse(pair.value.toString()) as Maintenance
-    if (memberId === previous?.memberId) return
-    this.#turn = { memberId, sinceMs: this.#simulation.nowMs, revision: Number(pair.mod_revision) }
-    if (previous === undefined || this.#etcd.members.every(({ id }) => id !== previous.memberId)) return
-    const names = [memberId, previous.memberId].map(id => this.#displayName(id))
-    this.report('safe-maintenance', names.join(' took the turn of '))
-  }
-
-  /**
-   * Reports whether a step must count a member as down for its maintenance. A member that is down takes its turn
-   * without the join lock, so a step that already holds the lock may still have a proof from it.
-   */
-  #mustCountAsDown ({ id }: Member): boolean {
-    if (this.#turn?.memberId !== id) return false
-    const lockRevision = Number(this.#etcd.store.pairs.get(KEY_PREFIX + LOCK_KEY)?.create_revision ?? 0)
-    return this.#turn.revision < lockRevision || this.#simulation.nowMs - this.#turn.sinceMs > REPLICATION_GRACE_MS
-  }
+  #hasTurn ({ id }: Pick<Member, 'id'>): boolean { return this.turns.current?.memberId === id }
 
   /** Checks that the members that a step leaves have a quorum without the one in maintenance. */
   #checkQuorumInMaintenance (action: string, members: readonly Member[], isReady: (member: Member) => boolean): void {
-    if (this.#failureTolerance(members, member => isReady(member) && !this.#mustCountAsDown(member)) >= 0) return
+    if (this.#failureTolerance(members, member => isReady(member) && !this.#hasTurn(member)) >= 0) return
     this.report('safe-maintenance', `${action}, leaving a quorum that needs the member in maintenance`)
   }
 
@@ -352,19 +320,19 @@ export class InvariantChecker {
   #checkTurnWrite (server: SimulatedServer, { compare = [], success = [] }: ITxnRequest): void {
     const ops: Array<Partial<IRequestOp>> = success
     for (const { request_put: put, request_delete_range: deletion } of ops) {
-      if (isMaintenanceKey(put?.key)) this.#checkBegin(server, (JSON.parse(String(put?.value)) as Maintenance).memberId)
-      if (isMaintenanceKey(deletion?.key) && this.#etcd.store.satisfies(compare)) this.#checkEnd(server)
+      if (isMaintenanceKey(put?.key)) this.turns.onWriteSent(String(put?.value))
+      if (!this.#etcd.store.satisfies(compare)) continue
+      if (isMaintenanceKey(put?.key)) this.#checkBegin(server, JSON.parse(String(put?.value)) as Maintenance)
+      if (isMaintenanceKey(deletion?.key)) this.#checkEnd(server)
     }
   }
 
-  #checkBegin (server: SimulatedServer, id: MemberId): void {
+  #checkBegin (server: SimulatedServer, { memberId: id, isRestart }: Maintenance): void {
     const { voters } = this.#etcd
     const node = this.#etcd.findNode(id)
     if (node === undefined || voters.every(voter => voter.id !== id)) return
-    // The turn of a member that is down changes nothing, and the server may not have seen its return yet.
-    const hasJustStarted = node.startedAtMs > 0 && this.#simulation.nowMs - node.startedAtMs <= REPLICATION_GRACE_MS
-    if (!node.isUp || !node.hasData || hasJustStarted) return
-    if (voters.length <= 2 && this.#acceptedOutages.has(id)) return
+    const passesInOwnTurn = isRestart === true && this.#hasTurn({ id })
+    if (passesInOwnTurn || this.turns.mayCostQuorum(id)) return
     const { hasDistinctClientUrls } = server.options
     const isReady = (voter: Member): boolean => voter.id !== id && this.#appearsReady(voter, hasDistinctClientUrls)
     if (this.#failureTolerance(voters, isReady) >= 0) return
@@ -372,8 +340,8 @@ export class InvariantChecker {
   }
 
   #checkEnd (server: SimulatedServer): void {
-    const member = this.#etcd.members.find(({ id }) => id === this.#turn?.memberId)
-    if (member === undefined || this.#forcedEnds.has(member.id)) return
+    const member = this.#etcd.members.find(({ id }) => id === this.turns.current?.memberId)
+    if (member === undefined || this.turns.isEndForced(member.id)) return
     if (this.#appearsReady(member, server.options.hasDistinctClientUrls)) return
     const name = this.#displayName(member.id)
     this.report('safe-maintenance', `${server.name} ended the maintenance of ${name}, which has not caught up`)
@@ -381,7 +349,7 @@ export class InvariantChecker {
 
   /** Allows no grace, because a member gets no turn while the join lock is held for its removal. */
   #checkRemovalInMaintenance (server: SimulatedServer, { id, peerUrls: [peerUrl = ''] }: Member): void {
-    if (this.#turn?.memberId !== id || this.isRemovalAuthorized(id)) return
+    if (!this.#hasTurn({ id }) || this.isRemovalAuthorized(id)) return
     const node = this.#etcd.findNodeByPeerUrl(peerUrl)
     const hasOwnerRejoined = (this.#lastOwnRequestMs.get(peerUrl) ?? -Infinity) > (node?.lastUpMs ?? Infinity)
     if (hasOwnerRejoined && node?.hasData === false) return

@@ -8,6 +8,7 @@ import type { PromotionFault, TimedFault } from './faults.ts'
 import { WELL_BEHAVED_JOINER } from './joiner.ts'
 import type { JoinerSpec } from './joiner.ts'
 import type { MaintenancePlan } from './operator.ts'
+import type { RestartPlan } from './restart.ts'
 import type { Scenario } from './scenario.ts'
 
 /** Longer than the simulation's start and stall timeouts. */
@@ -43,6 +44,11 @@ export function maintenance (
   host: string, atMs: number, durationMs: number, plan: Partial<MaintenancePlan> = {}
 ): TimedFault {
   return { kind: 'maintenance', host, atMs, durationMs, ...plan }
+}
+
+/** Asks for a restart's turn, and then powers the host off for `durationMs`. */
+export function restart (host: string, atMs: number, durationMs: number, plan: Partial<RestartPlan> = {}): TimedFault {
+  return { kind: 'restart', host, atMs, durationMs, ...plan }
 }
 
 /** Defragments twice at once, and removes a member meanwhile. */
@@ -339,6 +345,29 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
       maintenance('v1', 500, 500),
       { kind: 'old-server', server: 's1', atMs: 2_000, durationMs: 3_000 },
       maintenance('v2', 3_500, 500, { allowOutage: true })
+    ]
+  }),
+  'the restart of all hosts at once': () => ({
+    joiners: [],
+    timedFaults: ['v1', 'v2', 'v3'].map(host => restart(host, 1_500, 1_000))
+  }),
+  'a restart, a second user and a repeated begin in one turn': () => ({
+    joiners: [],
+    timedFaults: [
+      maintenance('v3', 1_000, 3_000, { endsAfterMs: 5_500, endWaitMs: 10_000 }),
+      maintenance('v3', 2_000, 500, { user: 'bob' }),
+      restart('v3', 5_000, 200),
+      reboot('v3', 6_400, 4_000),
+      maintenance('v3', 8_500, 3_000, { staysUp: true })
+    ]
+  }),
+  'an installer that waits for a defragmentation, and then passes in the unit\'s turn': () => ({
+    joiners: [],
+    timedFaults: [
+      { kind: 'defrag', server: 's1', atMs: 500, durationMs: 2_000 },
+      restart('v3', 1_500, 500, { isInstaller: true }),
+      restart('v2', 7_000, 500, { stopDelayMs: 3_000 }),
+      restart('v2', 8_500, 500, { isInstaller: true })
     ]
   })
 }

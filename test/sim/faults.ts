@@ -15,6 +15,8 @@ import type { Defect, EtcdNode } from './etcd.ts'
 import type { DataLoss, SimulatedJoiner } from './joiner.ts'
 import { maintain } from './operator.ts'
 import type { MaintenancePlan } from './operator.ts'
+import { restart } from './restart.ts'
+import type { RestartPlan } from './restart.ts'
 import type { SimulatedServer } from './server.ts'
 
 const IMPOSTOR_HOLD_MS = 3_000
@@ -25,6 +27,7 @@ export type TimedFault = { readonly atMs: number, readonly durationMs: number } 
   | { readonly kind: 'crash-server' | 'stop-server' | 'freeze-server' | 'pause' | 'defrag', readonly server: string }
   | { readonly kind: 'old-server', readonly server: string }
   | { readonly kind: 'maintenance', readonly host: string } & MaintenancePlan
+  | { readonly kind: 'restart', readonly host: string } & RestartPlan
   | { readonly kind: 'kill-etcd' | 'freeze-joiner' | 'remove-member' | 'impersonate', readonly host: string }
   | { readonly kind: 'destroy' | 'claim' | 'block-peer-port' | 'stall', readonly host: string }
   | { readonly kind: 'other-service' | 'old-version' | 'hidden-version', readonly host: string }
@@ -63,8 +66,8 @@ export interface Testbed extends Environment {
   readonly servers: readonly SimulatedServer[]
   readonly joiners: readonly SimulatedJoiner[]
   readonly checker: InvariantChecker
-  /** The hosts whose operator has not yet finished a maintenance. */
-  readonly hostsToMaintain: Set<string>
+  /** The maintenances and restarts that are under way, with their hosts. */
+  readonly openTurns: Map<MaintenancePlan | RestartPlan, string>
   /** Reports whether fault injection has stopped. */
   readonly isHealed: () => boolean
   readonly trace: (line: string) => void
@@ -105,6 +108,7 @@ export function injectTimedFault (testbed: Testbed, fault: TimedFault): void {
     case 'alarm': raiseAlarm(testbed, fault.alarm, durationMs); return
     case 'defrag': if (server !== undefined) void defragment(testbed, server, durationMs); return
     case 'maintenance': if (joiner !== undefined) void maintain(testbed, joiner, fault); return
+    case 'restart': if (joiner !== undefined) void restart(testbed, joiner, fault); return
     case 'old-server': if (server !== undefined) downgrade(testbed, server, durationMs); return
     case 'add-voter': addVoterManually(testbed, etcd.ensureNode(fault.host), durationMs); return
     case 'add-standby': addStandby(testbed, etcd.ensureNode(fault.host), durationMs); return

@@ -3,7 +3,7 @@
  * every change to the product, so these keep the faults fixed, and the seed varies only the timing and the lost calls.
  */
 import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
-import { faultyLearner, joiner, maintenance, reboot } from './directed.ts'
+import { faultyLearner, joiner, maintenance, reboot, restart } from './directed.ts'
 import type { TimedFault } from './faults.ts'
 import type { Scenario } from './scenario.ts'
 
@@ -165,6 +165,50 @@ export const HISTORIES: Readonly<Record<string, Partial<Scenario>>> = {
       { kind: 'crash-server', server: 's2', atMs: 0, durationMs: 0 },
       { kind: 'stop-server', server: 's1', atMs: 2_500, durationMs: 0 },
       maintenance('j1', 2_600, 5_000, { staysUp: true })
+    ]
+  },
+  'hosts that restart at once take turns': {
+    healAtMs: 2_000,
+    timedFaults: ['v1', 'v2', 'v3'].map(host => restart(host, 1_500, 1_000, { expectsTurn: true }))
+  },
+  'a restart whose turn is never ended holds up the next only until its lease runs out': {
+    healAtMs: 3_000,
+    timedFaults: [restart('v3', 1_500, 500, { skipsEnd: true }), restart('v2', 2_500, 500, { expectsTurn: true })]
+  },
+  'a voter that is about to restart does not count toward a removal': {
+    healAtMs: 4_000,
+    timedFaults: [restart('v3', 1_500, 500, { stopDelayMs: 3_000 }), remove('v2', 2_500)]
+  },
+  'a restart passes in an operator\'s turn, and leaves it in place': {
+    healAtMs: 4_000,
+    timedFaults: [maintenance('v3', 1_500, 6_000, { staysUp: true }), restart('v3', 2_500, 500, { expectsTurn: true })]
+  },
+  'a second user waits for the turn': {
+    healAtMs: 4_000,
+    timedFaults: [maintenance('v3', 1_500, 2_000), maintenance('v3', 2_500, 500, { user: 'bob' })]
+  },
+  'a waiting end spares a repeated begin': {
+    healAtMs: 5_000,
+    timedFaults: [
+      maintenance('v3', 1_500, 4_000, { endsAfterMs: 200, endWaitMs: 10_000 }),
+      maintenance('v3', 3_500, 5_000, { staysUp: true })
+    ]
+  },
+  'an end that could not reach etcd spares a repeated begin': {
+    serverCount: 2,
+    timedFaults: [
+      maintenance('v3', 1_500, 1_500, { staysUp: true, server: 's1', endWaitMs: 30_000 }),
+      { kind: 'partition', from: 's1', to: '*', atMs: 2_800, durationMs: 13_000 },
+      maintenance('v3', 14_000, 12_000, { staysUp: true, server: 's2' })
+    ]
+  },
+  // v3 responds, but is too far behind for its first turn to end.
+  'a waiting end spares the turn of a second restart': {
+    healAtMs: 8_000,
+    timedFaults: [
+      restart('v3', 1_500, 500),
+      { kind: 'stall', host: 'v3', atMs: 1_900, durationMs: 4_000 },
+      restart('v3', 4_000, 500, { stopDelayMs: 8_000 })
     ]
   }
 }

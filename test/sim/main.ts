@@ -28,7 +28,7 @@ const flags = new Command('npm run sim --')
   .option('--from <seed>', 'the first seed', parseCount, 1)
   .option('--fail-fast', 'stop at the first violation')
   .option('--cleanup', 'skip the scenarios without dead-member cleanup')
-  .option('--maintenance', 'skip the scenarios without maintenance')
+  .option('--maintenance', 'skip the scenarios without a turn of either kind')
   .option('--directed', 'skip the random scenarios')
   .addOption(new Option('--history <name>', 'run a scenario from test/sim/histories.ts with every seed')
     .conflicts(['cleanup', 'maintenance', 'directed']))
@@ -90,7 +90,8 @@ async function runSeeds (firstSeed: number, seedCount: number): Promise<boolean>
   for (let seed = firstSeed; completed < seedCount && !(flags.failFast && failingSeeds.size > 0); seed++) {
     const scenario = loadScenario(seed)
     if (flags.cleanup && scenario.deadMemberTimeoutMs === 0) continue
-    if (flags.maintenance && !scenario.timedFaults.some(({ kind }) => kind === 'maintenance')) continue
+    const hasTurn = scenario.timedFaults.some(({ kind }) => kind === 'maintenance' || kind === 'restart')
+    if (flags.maintenance && !hasTurn) continue
     if (flags.directed && scenario.directedName === undefined) continue
     startCounting(seed)
     const { violations, steps, durationMs, changeCounts } = await runScenario(scenario)

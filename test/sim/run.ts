@@ -29,7 +29,8 @@ export interface RunReport {
 const POLICY: Policy = {
   ...DEFAULT_POLICY,
   stallTimeoutMs: 10_000,
-  catchUpTimeoutMs: 30_000
+  catchUpTimeoutMs: 30_000,
+  turnTimeoutMs: 15_000
 }
 /** The cluster must converge within this time after fault injection stops. */
 const CONVERGENCE_TIMEOUT_MS = 15 * 60_000
@@ -103,7 +104,7 @@ function createTestbed (scenario: Scenario, onTrace: ((line: string) => void) | 
     joiners.push(new SimulatedJoiner(environment, spec, servers, observer, scenario.healAtMs))
   }
   checker.joiners = joiners
-  return { ...environment, servers, joiners, checker, hostsToMaintain: new Set(), isHealed, trace }
+  return { ...environment, servers, joiners, checker, openTurns: new Map(), isHealed, trace }
 }
 
 function scheduleFaults (testbed: Testbed, scenario: Scenario): void {
@@ -122,7 +123,7 @@ function scheduleFaults (testbed: Testbed, scenario: Scenario): void {
 }
 
 async function runUntilConverged (testbed: Testbed, healAtMs: number): Promise<void> {
-  const { simulation, etcd, joiners, checker, hostsToMaintain } = testbed
+  const { simulation, etcd, joiners, checker, openTurns } = testbed
   let nextCheckMs = healAtMs
   let convergedAtMs: number | undefined
   await simulation.run(() => {
@@ -136,12 +137,12 @@ async function runUntilConverged (testbed: Testbed, healAtMs: number): Promise<v
       return true
     }
     const unfinished = joiners.filter(joiner => !isFinished(etcd, checker, joiner))
-    const hasMaintenance = hostsToMaintain.size > 0 || checker.memberInMaintenance !== undefined
+    const hasMaintenance = openTurns.size > 0 || checker.turns.current !== undefined
     convergedAtMs = unfinished.length > 0 || hasMaintenance ? undefined : convergedAtMs ?? nowMs
     if (convergedAtMs !== undefined) return nowMs - convergedAtMs > COOLDOWN_MS
     if (nowMs - healAtMs < CONVERGENCE_TIMEOUT_MS) return false
     const hosts = unfinished.map(({ spec }) => spec.host).join(', ')
-    const failure = hasMaintenance ? 'a maintenance did not end' : `${hosts} did not join or get removed`
+    const failure = hasMaintenance ? 'a turn did not end' : `${hosts} did not join or get removed`
     checker.report('liveness', `${failure} within ${CONVERGENCE_TIMEOUT_MS / 60_000} min`)
     return true
   })

@@ -64,7 +64,7 @@ const TIMED_FAULT_KINDS = [
 const VOTER_OUTAGE_MS = 35_000
 
 const DEAD_MEMBER_TIMEOUT_MS = 10_000
-/** Longer than the dead-member timeout and `replaceAfterMs`, plus the time to detect the outage. */
+/** Longer than the dead-member timeout, `replaceAfterMs` and a restart's lease, plus the time to detect the outage. */
 const LONG_MAINTENANCE_MS = 20_000
 /** Every fourth seed runs the next directed scenario. */
 const DIRECTED_SEED_INTERVAL = 4
@@ -86,7 +86,10 @@ export function generateScenario (seed: number): Scenario {
   const scenario = generateBaseScenario(random, seed)
   if (seed % DIRECTED_SEED_INTERVAL === 0) return applyDirectedScenario(random, scenario)
   const disturbed = addVoterFault(random, scenario)
-  return disturbed.timedFaults.length > 0 && random.chance(0.35) ? addMaintenance(random, disturbed) : disturbed
+  if (disturbed.timedFaults.length === 0) return disturbed
+  const maintained = random.chance(0.35) ? addMaintenance(random, disturbed) : disturbed
+  const contested = addRivals(random, maintained)
+  return random.chance(0.3) ? addRestarts(random, contested) : contested
 }
 
 function addVoterFault (random: Random, scenario: Scenario): Scenario {
@@ -198,6 +201,35 @@ function addMaintenance (random: Random, scenario: Scenario): Scenario {
     if (!random.chance(0.2)) return [maintenance]
     return [reboot(host, Math.max(0, atMs - random.between(0, 3_000)), random.between(1_000, 6_000)), maintenance]
   })
+  return { ...scenario, timedFaults: [...scenario.timedFaults, ...faults] }
+}
+
+/** Has some operators run `end` early. While it waits, their host gets another `begin`, or restarts. */
+function addRivals (random: Random, scenario: Scenario): Scenario {
+  const timedFaults = scenario.timedFaults.flatMap((fault): TimedFault[] => {
+    if (fault.kind !== 'maintenance' || !random.chance(0.4)) return [fault]
+    const { host, atMs, durationMs } = fault
+    const timing = { atMs: atMs + random.between(0, durationMs + 1_000), durationMs: random.between(200, 6_000) }
+    const rival: TimedFault = random.chance(0.3)
+      ? { ...timing, kind: 'restart', host }
+      : { ...timing, kind: 'maintenance', host, user: random.pick(['alice', 'bob']), staysUp: random.chance(0.5) }
+    return [{ ...fault, endsAfterMs: random.between(0, durationMs), endWaitMs: 8_000 }, rival]
+  })
+  return { ...scenario, timedFaults }
+}
+
+/** Restarts voters under the unit, often at once, and some of them twice. */
+function addRestarts (random: Random, scenario: Scenario): Scenario {
+  const voters = hostNames('v', scenario.initialVoterCount)
+  const burstAtMs = random.chance(0.5) ? random.between(0, scenario.healAtMs) : undefined
+  const faults = Array.from({ length: random.integer(1, 4) }, (): TimedFault => ({
+    kind: 'restart',
+    host: random.pick(voters),
+    atMs: burstAtMs ?? random.between(0, scenario.healAtMs),
+    durationMs: random.chance(0.1) ? LONG_MAINTENANCE_MS : random.between(200, 4_000),
+    stopDelayMs: random.pick([0, random.between(0, 5_000)]),
+    skipsEnd: random.chance(0.15)
+  }))
   return { ...scenario, timedFaults: [...scenario.timedFaults, ...faults] }
 }
 
