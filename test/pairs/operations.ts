@@ -1,9 +1,10 @@
 /** The columns of the table: what an operator does, by the guides, without knowing the state. */
+import assert from 'node:assert'
 import { KEY_PREFIX } from '../audit/etcdctl.ts'
 import { until } from '../support/until.ts'
 import { SHARED_DIR } from './host.ts'
 import type { Host } from './host.ts'
-import { NotApplicable, waitUntilStarted } from './operator.ts'
+import { formatCommand, NotApplicable, waitUntilStarted } from './operator.ts'
 import type { Operator } from './operator.ts'
 import {
   backUp, dismiss, FIRST_BACKUP, issueClient, restartMembers, restore, restoreSurvivor, rotate, startRestored
@@ -11,6 +12,9 @@ import {
 import { hasCaKeys, readClusterId } from './site.ts'
 
 export type Operation = (operator: Operator) => Promise<unknown>
+
+/** Why a restart may go on without a turn although every member runs. */
+const NO_TURN = /without a turn: .*(?:one voter|two voters|alarm|is joining)/
 
 export const OPERATIONS = {
   'join': async operator => operator.join(await operator.site.bootSpare()),
@@ -103,6 +107,17 @@ export const OPERATIONS = {
     await operator.run(node, 'maintenance end --timeout=1m')
   },
 
+  /** Does what lockkeeper-turn.service does. */
+  async 'restart-in-turn' (operator) {
+    const { node, members } = operator.site
+    const output = await takeTurn(node)
+    const hasTurn = output.includes('has the turn')
+    if (!hasTurn && members.every(({ isRunning }) => isRunning)) assert.match(output, NO_TURN)
+    await operator.restart(node)
+    const ending = await operator.run(node, 'member end-turn')
+    if (hasTurn) assert.match(ending, /its turn has ended/)
+  },
+
   async 'kill-and-restart' (operator) {
     const { site } = operator
     const hosts = site.hosts.filter(({ isOn }) => isOn)
@@ -110,6 +125,18 @@ export const OPERATIONS = {
     await operator.boot(hosts)
   }
 } satisfies Record<string, Operation>
+
+/** Runs `member take-turn`, and returns its output. If it waits for an operator's turn, ends that as it says. */
+async function takeTurn (host: Host): Promise<string> {
+  let ending: Promise<unknown> | undefined
+  const command = host.start(formatCommand(host, 'member take-turn'), line => {
+    const advice = /`lockkeeper (maintenance end \w+)`/.exec(line)?.[1]
+    if (advice !== undefined) ending ??= host.run(formatCommand(host, advice))
+  })
+  assert.equal(await command.exited, 0, command.output())
+  await ending
+  return command.output()
+}
 
 /** Switches every host off, and returns a new one. */
 async function loseSite ({ site }: Operator): Promise<Host> {

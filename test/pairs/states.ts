@@ -37,6 +37,13 @@ export const STATES = {
   },
   'paused': { change: async (operator, first) => operator.run(first, 'pause --yes') },
   'maintenance': { change: async (operator, _first, _second, third) => operator.run(third, 'maintenance begin') },
+  'restarting': {
+    async change (operator, first, _second, third) {
+      // No unit ends this turn, so it must expire before a command that waits for it is killed.
+      await operator.run(first, 'settings set turn-timeout=2m')
+      assert.match(await operator.run(third, 'member take-turn'), /has the turn/)
+    }
+  },
   'member-down': { change: async (_operator, _first, _second, third) => third.switchOff() },
   'member-removed': {
     async change (operator, first, _second, third) {
