@@ -22,6 +22,7 @@ import { mergeConfig, readServiceConfig } from '../platforms/systemd/service-con
 import { hasSystemd } from '../platforms/systemd/systemctl.ts'
 import { configPath, isInstalled } from '../platforms/systemd/units.ts'
 import { readK0sUnit } from '../server/k0s/unit.ts'
+import type { K0sUnit } from '../server/k0s/unit.ts'
 import { serverFilePath } from '../server/server-file.ts'
 import { formatRunCommand, listRunOptions } from './commands/init.ts'
 import { parseMemberConfig, readMemberServerOptions } from './commands/install.ts'
@@ -81,6 +82,12 @@ export function decideHostPlatform (facts: HostFacts): 'systemd' | 'process' | '
   if (facts.canInstallServices) return 'systemd'
   // An operator who has forgotten sudo should be told so, and not find the cluster in a home directory.
   return mayMeanService ? 'systemd' : 'process'
+}
+
+/** Returns the unit of this host's k0s controller, unless the operator means a node of `lockkeeper run`. */
+export async function findK0sTarget (flags: TargetFlags, run: Command): Promise<K0sUnit | undefined> {
+  const { isSystemdDeclined, hasRunNode } = await gatherHostFacts(flags, run.opts<RunFlags>().dataDir)
+  return isSystemdDeclined || hasRunNode ? undefined : readK0sUnit()
 }
 
 /**

@@ -112,6 +112,13 @@ Examples:
   }))
 }
 
+/** Plans `install server --k0s` with the installed options, even on a controller whose cluster has no quorum. */
+export async function planK0sServer (context: PlanContext): Promise<Plan> {
+  const installed = await readServiceConfig('server')
+  const config = installed.has('k0s') ? installed : mergeConfig(installed, { k0s: true })
+  return planServerInstall({ config, flags: await parseServeFlags(config), dataDir: undefined }, context)
+}
+
 async function parseServeFlags (config: ServiceConfig): Promise<ServeFlags> {
   const service = await parseServiceOptions('server', config)
   await applyK0sDefaults(service)

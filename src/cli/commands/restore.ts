@@ -12,7 +12,8 @@ import { canPrompt } from '../confirm.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { parseOperands } from '../operands.ts'
-import { chooseRestoreTarget, parseRunOptions } from '../restore-target.ts'
+import { restoreController } from '../restore-k0s.ts'
+import { chooseRestoreTarget, findK0sTarget, parseRunOptions } from '../restore-target.ts'
 import type { TargetFlags } from '../restore-target.ts'
 import { addServiceOptions } from '../service-options.ts'
 
@@ -35,6 +36,7 @@ const HELP = `
 Where the member goes:
   In a pod of the Helm chart                  that pod
   If --data-dir has a node of \`run\`           that node, whether or not it is running
+  On a k0s controller                         k0s, only with --from-local-data
   As root on a host with systemd              the services, which are installed if necessary
   Otherwise, or with --no-systemd             --data-dir, for \`lockkeeper run\`
 
@@ -67,11 +69,13 @@ export function restoreCommand (loadProgram: () => Promise<Command>): Command {
     const { argument: file, etcdFlags } = parseOperands(command)
     const hasBackup = file !== undefined
     if (hasBackup === fromLocalData) throw new UsageError('specify either a backup or --from-local-data')
+    const onSilence = chooseOnSilence(flags)
+    const k0sUnit = fromLocalData ? await findK0sTarget(flags, run) : undefined
+    if (k0sUnit !== undefined) return restoreController(command, k0sUnit, onSilence)
     const keptTokenIds = parseKeptTokens(flags.keepToken ?? [])
     const namedIds = listNamedIds(flags)
     const { scope, openHost, openedFile } =
       await chooseRestoreTarget({ flags, etcdFlags, file, getServiceOptions, run })
-    const onSilence = chooseOnSilence(flags)
     const isDrill = !fence
     const request = { file, openedFile, newCa, keepCa, pkiDir, keptTokenIds, isDrill, isForced, namedIds, onSilence }
     await runInstaller(flags, async context => planRestore({ ...request, host: await openHost() }, context), scope)
@@ -85,7 +89,8 @@ function describeCommand (): Command {
     .summary('start a new one-member cluster from a backup or a survivor, and fence the old one')
     .description('Restores a standalone cluster on this host, which may be a former node or a new machine. The ' +
       'members of the old cluster are fenced: they stop, and say how they can rejoin. Prints a plan and asks first. ' +
-      'Existing data is renamed, not deleted. If the command is interrupted, run it again. On k0s, use ' +
+      'Existing data is renamed, not deleted. If the command is interrupted, run it again. On a k0s controller, ' +
+      '--from-local-data makes that controller the only member, and fences nothing. For a backup of k0s, use ' +
       '`k0s restore` instead, on one controller only.')
     .usage('[options] [file] [-- etcd flags]')
     .argument('[file]', 'a file from `lockkeeper backup` or `etcdctl snapshot save`, a copy of etcd\'s db file, ' +

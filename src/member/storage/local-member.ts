@@ -110,9 +110,10 @@ async function isLearner (etcdDir: string, id: string, member: MemberRecord, wal
 /**
  * Reads the peer URLs of the local member. Empty until the database lists it.
  * @param memberId the local member's hexadecimal ID
+ * @param walDir set if etcd has a --wal-dir
  */
-export async function readOwnPeerUrls (etcdDir: string, memberId: string): Promise<readonly string[]> {
-  return (await readMembers(etcdDir)).get(memberId)?.peerURLs ?? []
+export async function readOwnPeerUrls (etcdDir: string, memberId: string, walDir?: string): Promise<readonly string[]> {
+  return (await readMembers(etcdDir, walDir)).get(memberId)?.peerURLs ?? []
 }
 
 /**

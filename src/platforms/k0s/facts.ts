@@ -187,7 +187,8 @@ export async function inspectMembership (paths: DataPaths): Promise<Membership> 
   return hasMajority ? { kind: 'viable' } : { kind: 'minority', absentUrls: listOrigins(absent.flat()) }
 }
 
-function findPeerTls (k0sDir: string): PortTls {
+/** Returns the files with which k0s's etcd connects to its peers. */
+export function findPeerTls (k0sDir: string): PortTls {
   const certDir = join(k0sDir, 'pki', 'etcd')
   return { ca: join(certDir, 'ca.crt'), cert: join(certDir, 'peer.crt'), key: join(certDir, 'peer.key') }
 }

@@ -21,15 +21,17 @@ type Trio = [Controller, Controller, Controller]
 buildExecutable()
 
 async function recoverFrom (t: Test, survivor: Controller): Promise<void> {
-  const [, members = '', readiness] = await followSection('Recover from a survivor', { 'On the survivor': [survivor] })
-  t.same(JSON.parse(members), { members: { [survivor.name]: `https://${survivor.address}:2380` } })
-  t.equal(readiness, 'ok')
-  t.equal((await survivor.mustRun('stat --format %a /root/k0s-survivor-*')).trim(), '600', 'the archive is private')
+  const targets = { 'On every survivor': [], 'On the chosen survivor': [survivor] }
+  // There is no terminal at which to confirm the plan.
+  await followSection('Recover from a survivor', targets, { 'local-data': 'local-data --yes --assume-lost' })
+  t.same(Object.keys(await readVoterIds(survivor)), [survivor.name])
+  t.match(await survivor.run('lockkeeper doctor'), { code: 0, output: 'Protected: 1 of 1' })
 }
 
-async function readCommitIndex (survivor: Controller): Promise<number> {
-  const [output] = await followSection('Compare the survivors', { 'On every survivor': [survivor] })
-  return Number(output)
+async function readLastIndex (survivor: Controller): Promise<number> {
+  const targets = { 'On every survivor': [survivor], 'On the chosen survivor': [] }
+  const [output = ''] = await followSection('Recover from a survivor', targets)
+  return Number(/term \d+, index (\d+)/.exec(output)?.[1])
 }
 
 /** Follows "The cluster has split". Returns the marker that each controller has read. */
@@ -65,15 +67,15 @@ t.test('two of three controllers are lost, and one of them returns after all', a
   await destroyed.wipe()
 
   t.match((await waitForFinding(survivor, 'MemberDown')).remediation, QUORUM_RUNBOOK)
-  t.match(await survivor.run('lockkeeper restore --from-local-data'), { code: 2, output: QUORUM_RUNBOOK })
+  t.match(await survivor.run('lockkeeper restore --from-local-data'), { code: 3, output: '--assume-lost' })
   await survivor.reboot()
   t.match((await waitForFinding(survivor, 'EtcdUnavailable')).remediation, QUORUM_RUNBOOK, 'also after a reboot')
 
   // They run in turn, because together they would have quorum.
-  const latestIndex = await readCommitIndex(survivor)
+  const latestIndex = await readLastIndex(survivor)
   await stopK0s(survivor)
   await returning.boot()
-  t.ok(await readCommitIndex(returning) < latestIndex, 'the controller that missed a write has a lower number')
+  t.ok(await readLastIndex(returning) < latestIndex, 'the controller that missed a write has a lower number')
   await returning.mustRun('sync')
   await returning.cutPower()
 

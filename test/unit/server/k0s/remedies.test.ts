@@ -8,7 +8,7 @@ const SECTIONS = PAGE.split(/^#{2,} /m)
 const K0S_DIR = '/var/lib/k0s'
 
 /** Matches the commands and phrases that can leave a controller with a cluster of its own. */
-const CREATES_CLUSTER = /k0s restore (?:-|FILE)|uninstall server|FORCE_NEW_CLUSTER|be restored|restore (?:this|a) /
+const CREATES_CLUSTER = /k0s restore (?:-|FILE)|uninstall server|local-data$|be restored|restore (?:this|a) /m
 
 /** The type makes the compiler ask for every reason. */
 const MAY_LACK_DISK: Readonly<Record<StartRefusal['reason'], boolean>> = {
