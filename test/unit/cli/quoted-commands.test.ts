@@ -17,7 +17,7 @@ const FOREIGN_OPTIONS = Object.values({
   'etcd': '--enable-v2 --force-new-cluster --initial-cluster --initial-cluster-state --listen-peer-urls ' +
     '--max-learners --peer-auto-tls --peer-cert-allowed-cn --peer-trusted-ca-file --quota-backend-bytes ' +
     '--listen-client-urls --strict-reconfig-check --trusted-ca-file --cipher-suites --snapshot-count',
-  'k0s': '--disable-components --enable-worker --single',
+  'k0s': '--disable-components --enable-worker --expiry --single',
   'kube-apiserver': '--etcd-cafile --etcd-certfile --etcd-keyfile --etcd-servers',
   'kubectl': '--for --now --output --selector --stdin',
   'age': '--decrypt --identity --recipients-file',
