@@ -1,18 +1,32 @@
 /** Restarts three k0s controllers at once, and then reboots them at once. No Lockkeeper command is run. */
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
-import { bootControllers, startCluster, waitForProtection } from './helpers.ts'
+import { temporaryDirectory } from '../../support/server.ts'
+import { bootControllers, runDoctor, startCluster, waitForProtection } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 
-const PKI = '/var/lib/k0s/pki'
-const WRITE = `curl -sSf -m 10 --cacert ${PKI}/ca.crt --cert ${PKI}/admin.crt --key ${PKI}/admin.key ` +
-  '-H "Content-Type: application/json" -d \'{"metadata":{"generateName":"probe-"}}\' ' +
-  'https://localhost:6443/api/v1/namespaces/default/configmaps'
+/** Three controllers can overload one machine, whatever restarts. */
+const SLOWDOWNS = ['CpuStarved', 'DiskSlow', 'RequestsSlow']
 
 buildExecutable()
 const controllers = await bootControllers(t, 3) as [Controller, Controller, Controller]
 await startCluster(...controllers)
+const directory = await temporaryDirectory(t)
+const tlsOptions = await Promise.all(Object.entries({ cacert: 'ca.crt', cert: 'admin.crt', key: 'admin.key' })
+  .map(async ([option, name]) => {
+    await writeFile(join(directory, name), await controllers[0].mustRun(`cat /var/lib/k0s/pki/${name}`))
+    return [`--${option}`, join(directory, name)]
+  }))
+
+/** Runs in the controller's network, because a machine that is shutting down runs no commands. */
+async function write ({ address, exec }: Controller): Promise<string> {
+  const body = ['--header', 'Content-Type: application/json', '--data', '{"metadata":{"generateName":"probe-"}}']
+  const url = `https://${address}:6443/api/v1/namespaces/default/configmaps`
+  return exec(['curl', '--silent', '--fail', '--noproxy', '*', '--max-time', '10', ...tlsOptions.flat(), ...body, url])
+}
 
 /** Writes to Kubernetes while `work` runs. Counts the rounds, and those in which no controller took the write. */
 async function writeDuring (work: Promise<unknown>): Promise<{ readonly rounds: number, readonly failed: number }> {
@@ -21,7 +35,7 @@ async function writeDuring (work: Promise<unknown>): Promise<{ readonly rounds: 
   const result = { rounds: 0, failed: 0 }
   while (!done.signal.aborted) {
     result.rounds++
-    await Promise.any(controllers.map(async controller => controller.mustRun(WRITE))).catch(() => { result.failed++ })
+    await Promise.any(controllers.map(write)).catch(() => { result.failed++ })
     await sleep(500)
   }
   await ended
@@ -46,7 +60,8 @@ await t.test('three reboots at once keep Kubernetes serving', async t => {
     await controller.cutPower()
     if (events.length === 5) {
       const other = controllers.find(({ name }) => name !== controller.name)!
-      t.match(await other.run('lockkeeper doctor'), { code: 0, output: /^(?!.*(warning|error))/is })
+      const { findings } = await runDoctor(other)
+      t.same(findings.filter(({ code }) => !SLOWDOWNS.includes(code)), [], '`doctor` finds no problem in a reboot')
     }
     events.push('up')
     await controller.boot()
