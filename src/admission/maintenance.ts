@@ -201,19 +201,19 @@ async function takeTurn (
 
 /**
  * Waits until the member has caught up, and gives up its turn. Succeeds at once if the member has no turn.
- * @param blindSinceMs when the caller began to wait for etcd, if it has, in milliseconds since the epoch
+ * @param firstRead what the caller has seen of the turn, if it has read the cluster itself
  */
 export async function endMaintenance (
-  context: AdmissionContext, request: EndRequest, options: WaitOptions, blindSinceMs?: number
+  context: AdmissionContext, request: EndRequest, options: WaitOptions, firstRead: EndStart = {}
 ): Promise<Ended | Blocker> {
   const { deps: { clock, store }, views } = context
   const startedAtMs = Date.parse(clock.date())
-  let start: EndStart = { blindSinceMs }
+  let start = firstRead
   let mayHaveDeleted = false
   return retryWhileBlocked<Ended>(context, options, async view => {
     // A restart's turn is ended at boot, when the clock may be wrong, and only its own host repeats it.
     const isBlind = view?.stale !== false && request.isRestart !== true
-    if (isBlind) start = { ...start, blindSinceMs: blindSinceMs ?? startedAtMs }
+    if (isBlind) start = { blindSinceMs: startedAtMs, ...start }
     if (view === undefined) return describeOutage(views)
     const verdict = decideEnd(view, request, start)
     if (verdict.kind === 'no-turn') return { kind: 'ended', hadTurn: mayHaveDeleted }

@@ -106,7 +106,7 @@ export interface EndRequest extends Pick<Maintenance, 'memberId' | 'isRestart'> 
 
 /** What an `end` knows of the moment at which it started. */
 export interface EndStart {
-  /** The revision of the turn that it read first. */
+  /** The revision of the turn that it read first, or 0 if there was none. */
   readonly modRevision?: bigint | undefined
   /** When it started, in milliseconds since the epoch. Set only if etcd did not respond then. */
   readonly blindSinceMs?: number | undefined

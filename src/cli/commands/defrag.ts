@@ -106,6 +106,7 @@ function suggestFix ({ error, alarm }: DefragReport, flags: DefragFlags): string
     case 'Timeout': return 'When `lockkeeper status` shows a healthy cluster, repeat this with a longer --timeout'
     case 'Interrupted':
     case 'LockLost':
+    case 'MaintenanceInProgress':
     case 'Defragmenting': return 'It is safe to repeat this command'
     default: return 'Run `lockkeeper doctor`, fix the cause, and repeat this command' +
       (alarm === 'active' ? `. ${RUNBOOK}` : '')

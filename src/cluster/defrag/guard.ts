@@ -76,7 +76,7 @@ export async function awaitHealthyCluster (run: Run): Promise<HealthyCluster> {
     const result = await lockAndSurvey(run)
     if (run.signal.aborted) throw new DefragError('interrupted', { code: 'Interrupted' })
     if (result.kind === 'healthy') return result
-    const isBusy = result.reason === 'JoinInProgress' || result.reason === 'Defragmenting'
+    const isBusy = ['JoinInProgress', 'Defragmenting', 'MaintenanceInProgress'].includes(result.reason)
     degradedSinceMs = isBusy ? undefined : degradedSinceMs ?? clock.now()
     const limitMs = degradedSinceMs === undefined ? deadlineMs : degradedSinceMs + DEGRADED_GRACE_MS
     if (clock.now() >= limitMs) throw new DefragError(result.detail, { code: result.reason })

@@ -1,18 +1,21 @@
 /** Decides when a member may be defragmented, without side effects. */
 import { checkChangeInProgress, checkJoinLock } from '../../admission/rules/changes.ts'
 import {
-  areDisconnected, explainStaleView, formatMember, missingVoters, missingVotersSuffix, pendingMembers, voters
+  areDisconnected, describeMaintenance, explainStaleView, formatMember, missingVoters, missingVotersSuffix,
+  pendingMembers, voters
 } from '../../admission/rules/quorum.ts'
 import { mustWait } from '../../admission/rules/types.ts'
 import type { ClusterView, Wait } from '../../admission/rules/types.ts'
 
 /**
- * Returns the join, removal or defragmentation that must finish before the caller may take the join lock, if any.
+ * Returns the join, removal, restart or defragmentation that must finish before the caller may take the join lock, if any.
  *
  * A learner does not count during a NOSPACE alarm. It cannot be promoted until the alarm is cleared, and its reconciler
  * holds the lock all that time, so waiting for it would deadlock.
  */
 export function findCompetingOperation (view: ClusterView): Wait | undefined {
+  const restart = view.maintenance?.isRestart === true ? describeMaintenance(view) : undefined
+  if (restart !== undefined) return mustWait('MaintenanceInProgress', restart)
   const [pending] = pendingMembers(view)
   if (pending === undefined || view.lock?.value.operation !== undefined) return checkJoinLock(view)
   // A voter that has not started is reported as missing.

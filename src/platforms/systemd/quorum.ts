@@ -22,6 +22,7 @@ import { describeInvoker } from '../../lib/privileges.ts'
 import type { Result } from '../../lib/result.ts'
 import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { withAdmission } from '../../member/etcd/admission.ts'
+import { systemctl } from './systemctl.ts'
 
 const ACTION = 'this command restarts the local etcd member'
 const REASON = 'a change by Lockkeeper'
@@ -168,7 +169,13 @@ async function takeTurn (
 /** The plan has verified the member, or has given up. Either way, the next host's proof decides whether it may go. */
 async function endTurn (loadOptions: () => Promise<EtcdOptions | undefined>, memberId: MemberId): Promise<void> {
   const etcd = await loadOptions()
-  if (etcd === undefined) return
+  // A reboot that has interrupted this command is using its turn.
+  if (etcd === undefined || await isShuttingDown()) return
   const request = { memberId, isRestart: true, force: true, holder: describeInvoker() }
   await withAdmission(etcd, async context => endMaintenance(context, request, { timeoutMs: END_TIMEOUT_MS }))
+}
+
+async function isShuttingDown (): Promise<boolean> {
+  // The host may have no systemd.
+  return await systemctl('show', '--property=SystemState', '--value').catch(() => '') === 'stopping'
 }

@@ -1,10 +1,8 @@
 /** Reboots three hosts with the playbook while a client writes, and has an installer take turns with a maintenance. */
-import { writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
 import t from 'tap'
 import { pollUntil } from '../../../src/lib/poll.ts'
 import { runPlaybook, writeInventory } from '../../support/ansible.ts'
-import { buildExecutable, REPO_ROOT } from '../../support/executable.ts'
+import { buildExecutable } from '../../support/executable.ts'
 import { bootMachines, FIND_ETCD, readMachineStatus } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { followRunbook } from '../../support/runbook.ts'
@@ -12,7 +10,7 @@ import { temporaryDirectory } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
 import { copyPrograms, installCluster } from '../power-loss/cluster.ts'
 import type { Trio } from '../power-loss/cluster.ts'
-import { ETCDCTL } from '../restore/helpers.ts'
+import { writeDuring } from './writes.ts'
 
 const MAX_GAP_MS = 1_000
 
@@ -41,28 +39,13 @@ async function powerOnAfterShutdown (host: Machine, playEnded: AbortSignal): Pro
 }
 
 await t.test('the playbook reboots every host, and the client loses no write and never waits a second', async t => {
-  await first.mustRun('lockkeeper cert issue app --out client')
-  for (const name of ['ca.crt', 'client.crt', 'client.key']) {
-    await writeFile(join(directory, name), await first.mustRun(`cat client/${name}`))
-  }
-  const writer = [process.execPath, '--import=tsx', join(REPO_ROOT, 'test', 'support', 'steady-writer.ts')]
-  const writing = client.exec([...writer, directory, ...hosts.map(({ address }) => address)])
-  const listKeys = async (): Promise<string> => first.mustRun(`${ETCDCTL} get --prefix --keys-only /steady/`)
-  try {
-    await until('the client writes', async () => await listKeys() !== '')
+  const { count, gapMs, lostKeys } = await writeDuring(t, client, hosts, async () => {
     const playEnded = new AbortController()
     const play = runPlaybook('reboot.yml', inventory).finally(() => { playEnded.abort() })
     await Promise.all([play, ...hosts.map(async host => powerOnAfterShutdown(host, playEnded.signal))])
-  } finally {
-    await writeFile(join(directory, 'stop'), '')
-  }
-
-  const writes = (await writing).trim().split('\n').map(line => line.split(' '))
-  const timesMs = writes.map(([, timeMs]) => Number(timeMs))
-  const gapMs = Math.max(...timesMs.slice(1).map((timeMs, index) => timeMs - timesMs[index]!))
-  t.ok(gapMs <= MAX_GAP_MS, `the longest gap between ${writes.length} writes is ${Math.round(gapMs)} ms`)
-  const stored = new Set((await listKeys()).split('\n'))
-  t.same(writes.filter(([key = '']) => !stored.has(key)), [], 'no write is lost')
+  })
+  t.ok(gapMs <= MAX_GAP_MS, `the longest gap between ${count} writes is ${Math.round(gapMs)} ms`)
+  t.same(lostKeys, [], 'no write is lost')
   for (const host of hosts) await ledger.audit(host)
   t.has(await readMachineStatus(first), { failureTolerance: 1 })
 })

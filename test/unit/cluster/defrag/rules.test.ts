@@ -3,7 +3,7 @@ import { decideRemoval } from '../../../../src/admission/rules/removal.ts'
 import { admissionBlocker } from '../../../../src/admission/rules/verdict.ts'
 import { findCompetingOperation, findDegradation } from '../../../../src/cluster/defrag/rules.ts'
 import { hexId } from '../../../../src/lib/etcd.ts'
-import { dead, learner, lockHeldFor, policy, records, unstarted, view, voter } from '../../../support/views.ts'
+import { dead, learner, lockHeldFor, policy, records, restarting, unstarted, view, voter } from '../../../support/views.ts'
 
 const [m1, m2, m3] = [voter('m1'), voter('m2'), voter('m3')]
 const joinLock = lockHeldFor('m4')
@@ -19,6 +19,7 @@ t.test('joins, removals and other defragmentations wait for a defragmentation', 
 t.test('a defragmentation waits for any membership change that can finish', async t => {
   const joining = [m1, learner('m4')]
   t.equal(findCompetingOperation(view([m1])), undefined)
+  t.match(findCompetingOperation(view([m1, m2, m3], restarting(m3))), { reason: 'MaintenanceInProgress' })
   t.match(findCompetingOperation(view(joining)), { reason: 'JoinInProgress' })
   t.match(findCompetingOperation(view([m1], { lock: joinLock, alarms: ['NOSPACE'] })), { reason: 'JoinInProgress' })
   t.equal(findCompetingOperation(view(joining, { lock: joinLock, alarms: ['NOSPACE'] })), undefined)
