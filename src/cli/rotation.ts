@@ -16,7 +16,7 @@ import {
 import { errorMessage, LockkeeperError, UsageError } from '../lib/errors.ts'
 import { pollUntil } from '../lib/poll.ts'
 import { sanitize } from '../lib/sanitize.ts'
-import { withMemberEtcd } from '../member/etcd/access.ts'
+import { recordMemberEvent, withMemberEtcd } from '../member/etcd/access.ts'
 import { isListening } from '../member/etcd/urls.ts'
 import type { Platform } from '../member/platform.ts'
 import { rotationId } from '../member/rotation/secrets.ts'
@@ -97,6 +97,7 @@ export async function start (flags: StartFlags): Promise<void> {
     })
   }
   const isServerRunning = server !== undefined && await isListening(server.localUrl)
+  const isRepeated = (await readRotation(memberDir))?.phase === 'started'
   if (source.token === undefined) {
     const urls = [server?.url, ...await readKnownServers(memberDir, member)].filter(url => url !== undefined)
     await createRotation(memberDir, member, source.pki, {
@@ -111,6 +112,7 @@ export async function start (flags: StartFlags): Promise<void> {
   const progress = await confirmStart(platform)
   const rotation = await readRotation(memberDir)
   if (progress === undefined || rotation === undefined) throw new LockkeeperError('the rotation has ended meanwhile')
+  if (!isRepeated) await recordMemberEvent(member, 'rotation-start')
   if (isServerRunning) await awaitServer(platform, serverDir, rotation)
   if (source.token === undefined) {
     const token = toRotationToken(rotation)
@@ -150,6 +152,7 @@ export async function abandon (flags: AbandonFlags): Promise<void> {
     await confirmClients(reissued, 'trust only the new CA, and fail until they get another certificate', flags)
   }
   const progress = await abandonRotation(platform, member, check)
+  if (rotation?.phase === 'started' && etcdError === undefined) await recordMemberEvent(member, 'rotation-abandon')
   const outcome = rotation === undefined ? 'takes part in no rotation, and keeps its CAs' : 'uses the old CAs'
   process.stdout.write(`${sanitize(`${member.node} ${outcome}.${describeRemaining(progress)}`)}\n`)
 }

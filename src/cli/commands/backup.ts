@@ -14,12 +14,13 @@ import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import * as durable from '../../lib/durable.ts'
 import { errorMessage, hasErrorCode, LockkeeperError, UsageError, wrapError } from '../../lib/errors.ts'
+import { describeInvoker } from '../../lib/privileges.ts'
 import { reportPercent } from '../../lib/progress.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { formatSize } from '../../lib/size.ts'
 import { readK0sUnit } from '../../server/k0s/unit.ts'
-import { withClusterAccess } from '../cluster.ts'
+import { recordEvents, withClusterAccess } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
@@ -171,6 +172,8 @@ async function createBackup (path: string, flags: BackupFlags, options: BackupOp
     if (hasErrorCode(error, 'DataCorrupt')) await reportToDoctor(target, error)
     throw error
   })
+  const event = { actor: describeInvoker(), action: 'backup', subject: path === STDOUT ? 'stdout' : path } as const
+  await target.asOwner(async () => recordEvents(target, [event]))
   if (path !== STDOUT) sizeBytes = (await lstat(path)).size
   const { createdAt, node, clusterId, revision, etcdVersion } = state.manifest
   const warnings = [...checkWarnings, ...listBackupWarnings(state, options), ...fileWarnings]

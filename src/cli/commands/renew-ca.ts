@@ -7,7 +7,7 @@ import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { describeCaExpiry, readMemberCas, renewCas, syncCas } from '../../member/certificates/authorities.ts'
 import { renewCertificate } from '../../member/certificates/renewal.ts'
-import { withMemberEtcd } from '../../member/etcd/access.ts'
+import { recordMemberEvent, withMemberEtcd } from '../../member/etcd/access.ts'
 import { assessAddresses } from '../../member/identity/address-probe.ts'
 import type { Platform } from '../../member/platform.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
@@ -55,6 +55,7 @@ export function renewCaCommand (): Command {
       throw new LockkeeperError(`the ${describeCaExpiry(expiring, nowMs)}, and --pki-dir has no later version of it`)
     }
     await publish(memberDir, member)
+    await recordMemberEvent(member, 'ca-renew')
     const expiries = cas.map(({ name, cert }) => {
       return { name, expiresAt: new Date(readValidity(cert).notAfterMs).toISOString() }
     })

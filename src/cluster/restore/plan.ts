@@ -5,6 +5,7 @@ import type { Settings } from '../../config/settings.ts'
 import * as durable from '../../lib/durable.ts'
 import { UsageError } from '../../lib/errors.ts'
 import type { Store } from '../../lib/etcd.ts'
+import { describeInvoker } from '../../lib/privileges.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { releasePreferredPorts } from '../../member/etcd/free-port.ts'
 import { isHalfApplied } from '../../member/fencing/restore-record.ts'
@@ -312,6 +313,7 @@ async function buildSpec (restore: Restore, preflight: Preflight): Promise<Resto
     request: id,
     predecessorId: facts.arbiter.chosenId,
     format: source.format,
+    event: { actor: describeInvoker(), subject: source.description },
     sourceDir: source.etcdDir,
     survivors: listAppliedData(compareSurvivors(facts).others),
     isForced,

@@ -5,8 +5,12 @@
 import assert from 'node:assert'
 import { open } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
+import type { JoinRecord } from '../../admission/rules/types.ts'
+import { HISTORY_PREFIX, putEvent } from '../../admission/state/history.ts'
+import type { NewEvent } from '../../admission/state/history.ts'
 import { decodeSettings, SETTINGS_READS, updateSettings } from '../../admission/state/stored-settings.ts'
 import { CLIENT_RECORDS_KEY } from '../../api/status/client-certificates/records.ts'
+import { mergeHistory, readJoinRecords } from '../../api/status/history.ts'
 import { DELIVERIES_PREFIX } from '../../api/tokens/deliveries.ts'
 import { listViewerTokenIds, readTokenRecords } from '../../api/tokens/local-records.ts'
 import { TOKENS_PREFIX } from '../../api/tokens/record.ts'
@@ -55,7 +59,7 @@ const START_TIMEOUT_MS = 15 * 60_000
 /** The staged etcd shares its disk with the copy of the database that has just been written. */
 const CALL_OPTIONS = { timeoutMs: 10_000 }
 /** Half of what etcd allows in a transaction by default. */
-const MAX_RANGES_PER_TXN = 64
+const MAX_OPS_PER_TXN = 64
 /** The trial start has its own ports and certificates. Preflight checks the real ones. */
 const ADDRESS_OR_TLS_FLAG = /^listen-|-file$|-allowed-(cn|hostname)$/
 
@@ -64,6 +68,8 @@ export interface RestoreSpec extends ReplaySpec {
   readonly request: string
   readonly predecessorId?: string | undefined
   readonly format: BackupFormat | 'local'
+  /** Who restores, and from what. */
+  readonly event: Pick<NewEvent, 'actor' | 'subject'>
   readonly identity: MemberIdentity
   readonly pki: ClusterPki
   readonly settings: Settings
@@ -170,6 +176,7 @@ async function runTrial (
   // A repeated attempt must not read these again, because the first one may have deleted them.
   let inherited: readonly FenceRecord[] | undefined = isIndependent ? [] : undefined
   let tokens: TokenSelection | undefined
+  let records: EtcdResult<JoinRecord[]> | undefined
   return withStagingEtcd(stagingOptions(spec, stagingDir, signal, listTrialFlags(spec)), async etcd => {
     const writable = await makeWritable(etcd, spec)
     if (!writable.ok) return writable
@@ -181,12 +188,14 @@ async function runTrial (
     await warnOfDroppedSettings(etcd, spec, onEvent)
     if (spec.reportsRotation) await warnOfRotation(etcd, spec, onEvent)
     inherited ??= await readEarlierFences(etcd, spec)
+    records ??= await readJoinRecords(etcd.store)
     const successor = { clusterId: etcd.ids.clusterId, peerUrl, caKey: etcdCa.key }
     const fences = supersede(targets, successor, () => issuedAtMs)
     const history = spec.history.map(notice => signRecord(notice, { peerUrls: [], servers: [] }, etcdCa.key))
     // A later record replaces an earlier one against the same cluster.
     const replaced = await replaceOwnKeys(etcd, [...history, ...inherited, ...fences], tokens, spec)
     if (!replaced.ok) return replaced
+    await recordRestore(etcd, records.ok ? records.value : [], spec, issuedAtMs)
     // Restored users that prevent this must not prevent the restore. The pod tries again, and reports a failure.
     if (rootPassword !== undefined) await enableAuth(etcd.endpoint, etcdCa, rootPassword)
     return ok({ ids: etcd.ids, viewerTokens: tokens.viewerTokens })
@@ -280,7 +289,7 @@ async function replaceOwnKeys (
   { client, store }: StagingEtcd, fences: readonly FenceRecord[], tokens: TokenSelection, spec: RestoreSpec
 ): Promise<EtcdResult<unknown>> {
   const { settings, caChange, isIndependent } = spec
-  const keptKeys = [...tokens.keptKeys]
+  const keptKeys = [...tokens.keptKeys, HISTORY_PREFIX]
   const keepsClients = caChange !== 'replaced' && !isIndependent
   if (keepsClients) keptKeys.push(CLIENT_RECORDS_KEY)
   const cleared = await deleteOwnKeys(client, keptKeys)
@@ -290,6 +299,18 @@ async function replaceOwnKeys (
     if (!stored.ok) return stored
   }
   return updateSettings(store, () => settings)
+}
+
+/**
+ * Adds the restore to the history, with the joins and removals of the deleted join records. Unlike a record, an event
+ * proves no ownership, and admission never reads it. Idempotent. A failure must not prevent the restore.
+ */
+async function recordRestore (
+  { store }: StagingEtcd, records: readonly JoinRecord[], { event }: RestoreSpec, atMs: number
+): Promise<void> {
+  const restore: NewEvent = { ...event, action: 'restore', at: new Date(atMs).toISOString() }
+  const ops = [restore, ...mergeHistory([], records).reverse()].map(putEvent)
+  while (ops.length > 0) await store.txn({ compare: [], success: ops.splice(0, MAX_OPS_PER_TXN) }, CALL_OPTIONS)
 }
 
 async function extractSnapshot (format: BackupFormat, directory: MemberDir, options: StageOptions): Promise<string> {
@@ -327,17 +348,17 @@ function stagingOptions (
   }
 }
 
-/** Deletes Lockkeeper's keys, except for `keptKeys`, which are relative to its prefix. */
+/** Deletes Lockkeeper's keys, except for `keptKeys`, which are relative to its prefix. A final `/` keeps all below. */
 async function deleteOwnKeys (client: ClusterClient, keptKeys: readonly string[]): Promise<EtcdResult<unknown>> {
   const ranges = []
-  let start = Buffer.from(KEY_PREFIX)
+  let start: Buffer = Buffer.from(KEY_PREFIX)
   for (const key of keptKeys.toSorted()) {
     ranges.push({ key: start, range_end: Buffer.from(KEY_PREFIX + key) })
-    start = Buffer.from(`${KEY_PREFIX}${key}\0`)
+    start = key.endsWith('/') ? prefixRangeEnd(KEY_PREFIX + key) : Buffer.from(`${KEY_PREFIX}${key}\0`)
   }
   ranges.push({ key: start, range_end: prefixRangeEnd(KEY_PREFIX) })
   while (ranges.length > 0) {
-    const success = ranges.splice(0, MAX_RANGES_PER_TXN).map(range => ({ request_delete_range: range }))
+    const success = ranges.splice(0, MAX_OPS_PER_TXN).map(range => ({ request_delete_range: range }))
     const deleted = await client.unary('KV.Txn', { success }, CALL_OPTIONS)
     if (!deleted.ok) return deleted
   }
