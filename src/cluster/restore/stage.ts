@@ -43,6 +43,7 @@ import { describeFirstMember, issueCertificates, QUICK_ELECTION, withStagingEtcd
 import type { MemberIdentity, StagingEtcd, StagingOptions } from '../bootstrap/staging.ts'
 import { TRIAL_IDENTITY } from '../bootstrap/trial.ts'
 import type { PlanContext } from '../plan/context.ts'
+import { disarmAlarms } from './alarms.ts'
 import { listDroppedSettings, SET_AGAIN_HINT } from './choices.ts'
 import { requireRoomForCopy } from './disk-space.ts'
 import type { BackupFormat } from './formats.ts'
@@ -238,7 +239,7 @@ async function makeWritable (etcd: StagingEtcd, { pki, caChange }: RestoreSpec):
   }
   const provisioned = await provisionMemberUser(etcd.endpoint, pki.etcdCa)
   if (!provisioned.ok) return provisioned
-  return disarmAlarms(etcd.client)
+  return disarmAlarms(etcd.client, CALL_OPTIONS)
 }
 
 /** Only an archive tells the plan which settings are in the data. A member's own copy can be one sync behind. */
@@ -363,15 +364,4 @@ async function deleteOwnKeys (client: ClusterClient, keptKeys: readonly string[]
     if (!deleted.ok) return deleted
   }
   return ok(undefined)
-}
-
-/** A snapshot includes the old members' alarms, which would block writes. etcd raises NOSPACE again if it applies. */
-async function disarmAlarms (client: ClusterClient): Promise<EtcdResult<unknown>> {
-  const list = await client.unary('Maintenance.Alarm', { action: 'Get' }, CALL_OPTIONS)
-  if (!list.ok) return list
-  for (const alarm of list.value.alarms) {
-    const disarmed = await client.unary('Maintenance.Alarm', { ...alarm, action: 'Deactivate' }, CALL_OPTIONS)
-    if (!disarmed.ok) return disarmed
-  }
-  return list
 }
