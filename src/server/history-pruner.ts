@@ -1,16 +1,18 @@
 /** Keeps the history within its limit. The servers do that, so that no change has to wait for it. */
-import { mayChangeHistory, pruneEvents } from '../admission/state/history.ts'
+import { listChangedActions, pruneEvents } from '../admission/state/history.ts'
+import type { Action } from '../admission/state/history.ts'
 import { followViews } from '../admission/view.ts'
 import type { ViewFeed } from '../admission/view.ts'
 import type { Store } from '../lib/etcd.ts'
 
-/** Prunes with the next view after any change to the history. That includes its own deletions, so it catches up. */
+/** Prunes an action with the next view after its events have changed. That includes deletions, so it catches up. */
 export function pruneHistory (store: Store, views: ViewFeed): void {
-  let isDue = false
-  store.onChange(change => { isDue ||= mayChangeHistory(change) })
+  const due = new Set<Action>()
+  const markDue = (actions: readonly Action[]): void => { for (const action of actions) due.add(action) }
+  store.onChange(change => { markDue(listChangedActions(change)) })
   followViews(views, async () => {
-    if (!isDue) return
-    isDue = false
-    if (!await pruneEvents(store)) isDue = true
+    const actions = [...due]
+    due.clear()
+    if (actions.length > 0 && !await pruneEvents(store, actions)) markDue(actions)
   })
 }

@@ -54,7 +54,7 @@ export function putEvent ({ at = new Date().toISOString(), action, ...texts }: N
   const value = JSON.stringify({ at, ...cleanTexts(texts) })
   // The key depends only on the event, so a write that is repeated after a lost response records it once.
   const digest = createHash('sha256').update(value).digest('hex').slice(0, 8)
-  return { op: 'put', key: `${HISTORY_PREFIX}${action}/${at}-${digest}`, value }
+  return { op: 'put', key: `${prefixOf(action)}${at}-${digest}`, value }
 }
 
 /**
@@ -78,14 +78,14 @@ export function isHistoryKey (key: string): boolean {
   return key.startsWith(HISTORY_PREFIX)
 }
 
-/** Reports whether the history may have changed, given an event of the watch. */
-export function mayChangeHistory (change: WatchEvent): boolean {
-  return change.kind !== 'keys' || change.keys.some(isHistoryKey)
+/** Lists the actions whose events may have changed, given an event of the watch. */
+export function listChangedActions (change: WatchEvent): Action[] {
+  return ACTIONS.filter(action => change.kind !== 'keys' || change.keys.some(key => key.startsWith(prefixOf(action))))
 }
 
 /** Reads the stored events from one member's own data, which needs no quorum. Skips malformed ones. */
 export async function readEvents (store: Store): Promise<EtcdResult<HistoryEvent[]>> {
-  const read = await readNewest(store, MAX_EVENTS_PER_ACTION)
+  const read = await readNewest(store, ACTIONS, MAX_EVENTS_PER_ACTION)
   if (!read.ok) return read
   const { reads } = read.value
   return ok(ACTIONS.flatMap((action, index) => reads[index]?.flatMap(pair => decodeEvent(action, pair) ?? []) ?? []))
@@ -95,8 +95,8 @@ export async function readEvents (store: Store): Promise<EtcdResult<HistoryEvent
  * Deletes events beyond the limit, as many as fit into one transaction.
  * @returns false if etcd failed
  */
-export async function pruneEvents (store: Store): Promise<boolean> {
-  const read = await readNewest(store, MAX_EVENTS_PER_ACTION + MAX_DELETES_PER_TXN)
+export async function pruneEvents (store: Store, actions: readonly Action[]): Promise<boolean> {
+  const read = await readNewest(store, actions, MAX_EVENTS_PER_ACTION + MAX_DELETES_PER_TXN)
   if (!read.ok) return false
   const excess = read.value.reads.flatMap(pairs => pairs.slice(MAX_EVENTS_PER_ACTION))
   const success = excess.slice(0, MAX_DELETES_PER_TXN).map(({ key }): Op => ({ op: 'delete', key }))
@@ -104,9 +104,13 @@ export async function pruneEvents (store: Store): Promise<boolean> {
 }
 
 /** Reads each action's keys. It selects by revision, so a host whose clock is ahead cannot push out later events. */
-async function readNewest (store: Store, newest: number): Promise<EtcdResult<TxnReply>> {
-  const reads = ACTIONS.map(action => ({ op: 'range', prefix: `${HISTORY_PREFIX}${action}/`, newest }) as const)
+async function readNewest (store: Store, actions: readonly Action[], newest: number): Promise<EtcdResult<TxnReply>> {
+  const reads = actions.map(action => ({ op: 'range', prefix: prefixOf(action), newest }) as const)
   return store.readLocal(reads, { timeoutMs: COMMAND_TIMEOUT_MS })
+}
+
+function prefixOf (action: Action): string {
+  return `${HISTORY_PREFIX}${action}/`
 }
 
 function decodeEvent (action: Action, { value }: KeyValue): HistoryEvent | undefined {

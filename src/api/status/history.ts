@@ -1,6 +1,6 @@
 /** Merges the stored events with the joins and removals in the join records, and puts them into words. */
 import type { JoinRecord } from '../../admission/rules/types.ts'
-import { MAX_EVENTS_PER_ACTION, mayChangeHistory, readEvents, toEvent } from '../../admission/state/history.ts'
+import { listChangedActions, MAX_EVENTS_PER_ACTION, readEvents, toEvent } from '../../admission/state/history.ts'
 import type { Action, HistoryEvent, NewEvent } from '../../admission/state/history.ts'
 import { decodeJoinRecord, RECORDS_PREFIX } from '../../admission/state/records.ts'
 import { hexId, ok } from '../../lib/etcd.ts'
@@ -100,7 +100,7 @@ export function trackEvents (store: Store): () => readonly HistoryEvent[] {
   const memo = createMemo<Promise<void>>(CACHE_TRUST_MS)
   let events: readonly HistoryEvent[] = []
   let changes = 0
-  store.onChange(change => { if (mayChangeHistory(change)) changes++ })
+  store.onChange(change => { changes += listChangedActions(change).length })
   async function refresh (): Promise<void> {
     const read = await readEvents(store)
     if (read.ok) events = read.value

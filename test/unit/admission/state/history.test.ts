@@ -1,3 +1,5 @@
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import t from 'tap'
 import {
   commitWithEvent, MAX_EVENTS_PER_ACTION, pruneEvents, putEvent, readEvents, recordEvent
@@ -65,7 +67,7 @@ t.test('each action keeps the events that were written last, whatever their time
   }
   const expected = ['', ...subjects.slice(20).reverse()]
   t.same((await list(store)).map(({ subject }) => subject), expected, 'before pruning')
-  t.ok(await pruneEvents(store))
+  t.ok(await pruneEvents(store, ['pause', 'token-create']))
   t.same((await list(store)).map(({ subject }) => subject), expected)
   t.equal(store.keys().length, expected.length)
 })
@@ -80,4 +82,13 @@ t.test('malformed events are skipped, and unknown fields are dropped', async t =
   await put(store, 'history/unknown-action/1', JSON.stringify(PAUSE))
   await put(store, 'history/pause/newer', JSON.stringify({ ...PAUSE, action: 'restore', details: { nested: [] } }))
   t.strictSame(await list(store), [PAUSE])
+})
+
+t.test('the events of an earlier build open whole', async t => {
+  const path = join(import.meta.dirname, '..', '..', '..', 'fixtures', '2a06c430', 'etcd-keys.json')
+  const store = createMemoryStore()
+  const pairs = Object.entries(JSON.parse(readFileSync(path, 'utf8')) as Record<string, string>)
+  for (const [key, value] of pairs) await put(store, key, value)
+  t.strictSame(await list(store), ['maintenance-begin', 'pause', 'resume', 'settings'].map((action, index) =>
+    ({ action, reason: undefined, ...JSON.parse(pairs[index]![1]) as object })))
 })
