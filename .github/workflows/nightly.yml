@@ -101,8 +101,8 @@ jobs:
         with: { persist-credentials: false }
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with: { node-version: 24 }
-      - name: Install xfsprogs, sshd, nftables and HAProxy
-        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends xfsprogs openssh-server nftables haproxy
+      - name: Install xfsprogs, sshd, nftables, strace and HAProxy
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends xfsprogs openssh-server nftables strace haproxy
       - name: Fetch k0sctl
         run: |
           name=k0sctl-linux-amd64

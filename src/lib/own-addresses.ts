@@ -66,5 +66,5 @@ export function listAlternativeAddresses (): readonly string[] {
 export function explainOwnAddress (host: string): string | undefined {
   if (isIP(host) === 0 || isLoopback(host) || !isLocalAddress(host)) return undefined
   return `${host} is an address of this host, so it has dialed itself. If another host has that address too, as ` +
-    'under Vagrant, give that node a different --peer-url, or its server a different --listen, and create a new token'
+    'under Vagrant, give that node a different --peer-url, or its server another address, and create a new token'
 }

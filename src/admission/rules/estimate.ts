@@ -130,7 +130,7 @@ function ageMs (timestamp: string | undefined, observedMs: number, nowMs: number
 }
 
 /** Returns the time between two timestamps. Undefined if one is malformed, or if the clocks make it negative. */
-export function timeBetweenMs (from: string | undefined, to: string | undefined): number | undefined {
+function timeBetweenMs (from: string | undefined, to: string | undefined): number | undefined {
   const fromMs = parseTimestamp(from)
   const toMs = parseTimestamp(to)
   if (fromMs === undefined || toMs === undefined || toMs < fromMs) return undefined
