@@ -47,9 +47,10 @@ t.test('on a three-host cluster', async t => {
   })
 
   await t.test('the units are verbatim copies, without drop-ins', async t => {
-    for (const service of SERVICES.split(' ')) {
+    for (const service of [...SERVICES.split(' '), 'lockkeeper-turn']) {
       const unit = await readFile(join(REPO_ROOT, 'deploy', 'systemd', `${service}.service`), 'utf8')
-      t.equal(await first.mustRun(`cat /etc/systemd/system/${service}.service*`), unit)
+      const path = `/etc/systemd/system/${service}.service`
+      t.equal(await first.mustRun(`cat ${path} && test ! -e ${path}.d`), unit)
     }
   })
 

@@ -24,9 +24,9 @@ t.test('the event stream sends a snapshot, then changes, and ends on shutdown', 
     /^event: summary\ndata: .*Ready to admit/,
     /^event: members\ndata: .*m1/,
     /^event: admission\n/,
-    /^event: joins\n/,
+    /^event: history\n/,
     /^event: servers\n/,
-    /^event: page-heartbeat\ndata: .*"current":\["summary","members","admission","joins","servers"\]/
+    /^event: page-heartbeat\ndata: .*"current":\["summary","members","admission","history","servers"\]/
   ])
   t.match(output.slice(output.indexOf('page-heartbeat')), /event: summary\ndata: .*an upgrade/)
   t.equal(output.match(/event: members/g)?.length, 1)

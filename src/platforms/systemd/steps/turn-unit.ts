@@ -1,6 +1,9 @@
 /** Installs and removes the unit that makes restarts and reboots take turns. Neither restarts etcd. */
+import { dirname } from 'node:path'
 import { applyStep } from '../../../cluster/plan/transaction.ts'
 import type { Step } from '../../../cluster/plan/transaction.ts'
+import * as durable from '../../../lib/durable.ts'
+import { ignoreCodes } from '../../../lib/errors.ts'
 import { readUnitFile, UNIT_DIR } from '../../../lib/unit-file.ts'
 import { K0S_SERVICE } from '../../../server/k0s/unit.ts'
 import { TURN_UNIT } from '../assets.ts'
@@ -58,8 +61,16 @@ export async function planTurnUnitRemoval (): Promise<Step[]> {
       await systemctl('stop', '--no-block', NAME)
     }))
   }
-  for (const service of [SERVICES.member.name, K0S_SERVICE]) steps.push(...await ensureAbsent(linkPath(service)))
+  for (const service of [SERVICES.member.name, K0S_SERVICE]) steps.push(...await ensureUnlinked(service))
   return await isMasked() ? steps : [...steps, ...await ensureAbsent(UNIT_PATH)]
+}
+
+async function ensureUnlinked (service: string): Promise<Step[]> {
+  const path = linkPath(service)
+  if (!await entryExists(path)) return []
+  return [...await ensureAbsent(path), applyStep(`remove ${dirname(path)} if it is empty`, async ({ onCommit }) => {
+    onCommit(async () => durable.rmdir(dirname(path)).catch(ignoreCodes('ENOTEMPTY')))
+  })]
 }
 
 function linkPath (service: string): string {
