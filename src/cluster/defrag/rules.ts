@@ -8,7 +8,7 @@ import { mustWait } from '../../admission/rules/types.ts'
 import type { ClusterView, Wait } from '../../admission/rules/types.ts'
 
 /**
- * Returns the join, removal, restart or defragmentation that must finish before the caller may take the join lock, if any.
+ * Returns the join, removal, restart or defragmentation that must finish before the caller may take the join lock.
  *
  * A learner does not count during a NOSPACE alarm. It cannot be promoted until the alarm is cleared, and its reconciler
  * holds the lock all that time, so waiting for it would deadlock.
