@@ -4,6 +4,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { formatUrl, hostAddresses } from '../../../src/lib/net.ts'
+import { selectBinary } from '../../../src/member/etcd/binary.ts'
 import { findFreePort } from '../../../src/member/etcd/free-port.ts'
 import { MemberDir } from '../../../src/member/state/directory.ts'
 import { serverMemberDir } from '../../../src/member/state/discovery.ts'
@@ -92,14 +93,15 @@ t.test('a member restarted with its old token keeps a renewed cluster CA', async
   t.equal((await readMemberFile(memberDir))?.server?.ca, renewed)
 })
 
-t.test('a member starts with the only etcd available, even if it has another minor version', async t => {
+t.test('a member starts with the only etcd available, even if it has the next minor version', async t => {
   const server = await startServer(t)
   const dataDirFlag = `--data-dir=${await temporaryDirectory(t)}`
   await (await startVoter(t, dataDirFlag, await createJoinToken(server))).stop()
 
   const binDir = await temporaryDirectory(t)
-  const etcd = await findTestEtcd()
-  const script = `#!/bin/sh\ncase "$*" in *--version*) echo "etcd Version: 3.99.0" ;; *) exec ${etcd} "$@" ;; esac\n`
+  const { path: etcd, version: { major, minor } } = await selectBinary(await findTestEtcd())
+  const next = `${major}.${minor + 1}.0`
+  const script = `#!/bin/sh\ncase "$*" in *--version*) echo "etcd Version: ${next}" ;; *) exec ${etcd} "$@" ;; esac\n`
   await writeFile(join(binDir, 'etcd'), script, { mode: 0o755 })
   const environment = { PATH: binDir, XDG_CACHE_HOME: binDir, LOCKKEEPER_ETCD_BINARY: '' }
   const restarted = asJoiner(startCommand(t, ['join', '--json', dataDirFlag], environment))
