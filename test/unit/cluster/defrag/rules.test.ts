@@ -3,7 +3,9 @@ import { decideRemoval } from '../../../../src/admission/rules/removal.ts'
 import { admissionBlocker } from '../../../../src/admission/rules/verdict.ts'
 import { findCompetingOperation, findDegradation } from '../../../../src/cluster/defrag/rules.ts'
 import { hexId } from '../../../../src/lib/etcd.ts'
-import { dead, learner, lockHeldFor, policy, records, restarting, unstarted, view, voter } from '../../../support/views.ts'
+import {
+  dead, learner, lockHeldFor, policy, records, restarting, unstarted, view, voter
+} from '../../../support/views.ts'
 
 const [m1, m2, m3] = [voter('m1'), voter('m2'), voter('m3')]
 const joinLock = lockHeldFor('m4')
