@@ -49,8 +49,8 @@ export interface Begun {
 
 export interface Ended {
   readonly kind: 'ended'
-  /** False if the member had no turn that this request could end. */
-  readonly hadTurn: boolean
+  /** The turn that this request has ended. Undefined if the member had none that it could end. */
+  readonly turn: Maintenance | undefined
 }
 
 type Blocker = Wait | Refusal
@@ -209,14 +209,15 @@ export async function endMaintenance (
   const { deps: { clock, store }, views } = context
   const startedAtMs = Date.parse(clock.date())
   let start = firstRead
-  let mayHaveDeleted = false
+  /** Set once etcd may have applied a deletion without responding. */
+  let unconfirmed: Maintenance | undefined
   return retryWhileBlocked<Ended>(context, options, async view => {
     // A restart's turn is ended at boot, when the clock may be wrong, and only its own host repeats it.
     const isBlind = view?.stale !== false && request.isRestart !== true
     if (isBlind) start = { blindSinceMs: startedAtMs, ...start }
     if (view === undefined) return describeOutage(views)
     const verdict = decideEnd(view, request, start)
-    if (verdict.kind === 'no-turn') return { kind: 'ended', hadTurn: mayHaveDeleted }
+    if (verdict.kind === 'no-turn') return { kind: 'ended', turn: unconfirmed }
     if (verdict.kind !== 'end') return verdict
     start = { modRevision: verdict.turn.modRevision }
     const blocker = request.force ? undefined : await proveCaughtUp(context, ignoreMaintenance(view), request.memberId)
@@ -226,8 +227,8 @@ export async function endMaintenance (
     // A restart that ends its own turn adds nothing to the event of its beginning.
     const events = isRestart === true ? [] : [putEvent({ ...event, action: 'maintenance-end' })]
     const deleted = await deleteMaintenance(store, verdict.turn, events)
-    if (deleted.ok) return deleted.value ? { kind: 'ended', hadTurn: true } : LOST_RACE
-    mayHaveDeleted ||= isOutcomeUnknown(deleted.failure)
+    if (deleted.ok) return deleted.value ? { kind: 'ended', turn: verdict.turn } : LOST_RACE
+    if (isOutcomeUnknown(deleted.failure)) unconfirmed = verdict.turn
     return explainWriteFailure(deleted.failure)
   })
 }

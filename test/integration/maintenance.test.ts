@@ -62,7 +62,7 @@ await t.test('the turn ends only once the member is back', async t => {
   await ending.waitFor('the wait', () => ending.output().includes('waiting:') || undefined)
   leader.restart()
   t.equal(await ending.exited, 0)
-  t.match(ending.stdout(), 'has caught up')
+  t.match(ending.stdout(), /has caught up.* the turn of ops@\S+ \(new disk\)/)
 })
 
 await t.test('the API gives a turn to an admin, and takes it back by force', async t => {

@@ -147,9 +147,10 @@ async function end (cluster: Cluster, nameOrId: string | undefined, flags: EndFl
   const context = { ...cluster, replicaId: REPLICA_ID }
   const result = await endMaintenance(context, { memberId: member.id, force }, remainingWait(), start)
   if (result.kind !== 'ended') throw toError(`cannot end the maintenance of ${label}`, result, adviseOnEnd(result))
-  if (!result.hadTurn) return `${label} is not in maintenance${describeOtherTurn(cluster.views.latest())}`
+  const { turn } = result
+  if (turn === undefined) return `${label} is not in maintenance${describeOtherTurn(cluster.views.latest())}`
   return `${label} ${force ? 'is' : 'has caught up, and is'} no longer in maintenance. ` +
-    'Before it goes down again, it needs a new turn'
+    `That has ended the turn of ${turn.user} (${turn.reason}). Before it goes down again, it needs a new turn`
 }
 
 function describeOtherTurn (view: ClusterView | undefined): string {

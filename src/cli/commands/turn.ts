@@ -83,7 +83,7 @@ async function endTurn (cluster: Cluster): Promise<void> {
   const options = { timeoutMs: MAX_WAIT_MS, onWait: printWait }
   const result = await endMaintenance({ ...cluster, replicaId: 'restart' }, request, options)
   if (result.kind !== 'ended') throw new LockkeeperError(`cannot end the turn: ${result.detail}`)
-  if (result.hadTurn) print(`${formatMember(member)} has caught up, and its turn has ended`)
+  if (result.turn !== undefined) print(`${formatMember(member)} has caught up, and its turn has ended`)
 }
 
 /** kube-apiserver starts well after etcd, so the next controller could otherwise stop the last one that serves. */

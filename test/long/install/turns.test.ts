@@ -40,6 +40,7 @@ await t.test('three restarts at once take turns', async t => {
   })))
   t.ok(writes.gapMs < MAX_GAP_MS, `the longest gap is ${Math.round(writes.gapMs)} ms`)
   t.same(writes.lostKeys, [])
+  t.match(logs[0], /^asking for a turn before the restart$/m)
   t.match(logs, [/has the turn/, /is restarting.*has the turn/s, /is restarting.*has the turn/s])
   await waitForFreeTurn(hosts)
 })

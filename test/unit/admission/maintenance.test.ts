@@ -12,6 +12,7 @@ import { fakeMemberId, policy, voter } from '../../support/views.ts'
 
 const [m1, m2, m3] = ['m1', 'm2', 'm3'].map(fakeMemberId) as [MemberId, MemberId, MemberId]
 const TIMEOUT = { timeoutMs: 10_000 }
+const NOTHING_ENDED = { kind: 'ended', turn: undefined }
 const LOST_RESPONSE = { failure: { kind: 'ambiguous', message: 'the connection was reset' }, applied: true } as const
 
 async function setUpCluster (t: Test): Promise<AdmissionFixture> {
@@ -56,7 +57,7 @@ t.test('of three that ask at once, one gets the turn, and the next gets it once 
   })))
   t.match(results, [{ kind: 'begun' }, { reason: 'MaintenanceInProgress' }, { reason: 'MaintenanceInProgress' }])
   t.equal(findLock(fixture.cluster), undefined, 'the join lock is free again')
-  t.match(await end(fixture, m2, { force: true }), { kind: 'ended', hadTurn: false })
+  t.same(await end(fixture, m2, { force: true }), NOTHING_ENDED)
   t.equal(fixture.views.latest()?.maintenance?.memberId, m1, 'the end of another member\'s turn changes nothing')
   t.match(await end(fixture, m1), { kind: 'ended' })
   t.match(await begin(fixture, m2), { kind: 'begun' })
@@ -94,7 +95,7 @@ t.test('an end whose response is lost reports that it has ended the turn', async
   await begin(fixture, m1)
   const deletesTurn = (txn?: Txn): boolean => txn?.success.some(op => op.op === 'delete') === true
   fixture.cluster.store.injectFaults((_call, txn) => deletesTurn(txn) ? LOST_RESPONSE : undefined)
-  t.same(await end(fixture, m1), { kind: 'ended', hadTurn: true })
+  t.match(await end(fixture, m1), { kind: 'ended', turn: { user: 'ops' } })
 })
 
 for (const outage of ['its member is behind', 'etcd has no quorum']) {
@@ -112,7 +113,7 @@ for (const outage of ['its member is behind', 'etcd has no quorum']) {
     cluster.noQuorum = false
     cluster.partitioned.clear()
     t.match(await settle(fixture, ending), { kind: 'refuse', reason: 'TurnNotOwned' })
-    t.match(await end(fixture, m3), { hadTurn: true }, 'a later end ends it')
+    t.match(await end(fixture, m3), { turn: { memberId: m3 } }, 'a later end ends it')
   })
 }
 
@@ -140,7 +141,7 @@ t.test('a restart leaves an operator\'s turn as it is, and an operator takes ove
   const turn = readTurn(fixture)
   t.equal(turn?.leaseId, '0')
   t.match(await restart(fixture, m1), { kind: 'begun' })
-  t.match(await end(fixture, m1, { isRestart: true, force: true }), { hadTurn: false })
+  t.same(await end(fixture, m1, { isRestart: true, force: true }), NOTHING_ENDED)
   t.same(readTurn(fixture), turn)
 })
 
