@@ -91,7 +91,9 @@ await t.test('the table is in local time, has one line for each event, and can b
   for (const since of [at, local]) t.equal((await readEvents(`--since=${since}`)).at(-1)?.at, at, since)
   t.equal((await readEvents('--since=1d')).length, events.length)
   t.equal(await sudo('reader', 'history', '--since=2999-01-01'), 'No events found.\n')
-  t.match(await lockkeeper('history', '--since=yesterday', dataDir), { code: 2, stderr: 'Expected a duration' })
+  for (const since of ['yesterday', '2027-02-30']) {
+    t.match(await lockkeeper('history', `--since=${since}`, dataDir), { code: 2, stderr: 'Expected a duration' })
+  }
 })
 
 await t.test('a rotation records each step once', async t => {

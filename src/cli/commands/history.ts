@@ -37,8 +37,11 @@ function parseSince (text: string): number {
   const age = parseDuration(text)
   if (age.ok) return Date.now() - age.ms
   // A date without a time would be parsed as UTC.
-  const [, date, time = '00:00'] = DATE_AND_TIME.exec(text) ?? []
-  return parseTimestamp(date && `${date}T${time}`) ??
+  const [, date = '', time = '00:00'] = DATE_AND_TIME.exec(text) ?? []
+  // Date.parse takes February 30 for a day in March.
+  const dayMs = parseTimestamp(date)
+  const isRealDay = dayMs !== undefined && new Date(dayMs).toISOString().startsWith(date)
+  return parseTimestamp(isRealDay ? `${date}T${time}` : undefined) ??
     rejectValue('Expected a duration such as 12h, or a time such as 2027-01-09, "2027-01-09 02:00" or RFC 3339.')
 }
 
