@@ -127,6 +127,8 @@ t.test('the copy for a restore has the writes above the commit index', async t =
   t.strictSame(await copy({ survivors: [survivor] }), [BigInt(revision)], 'like a survivor that has applied them')
   const survivors = [{ ...survivor, hash: '1' }]
   await t.rejects(copy({ survivors }), { code: 'NewerMemberExists' }, 'one with other writes at that revision is newer')
+  const compacted = [{ ...survivor, compactRevision: revision, hash: '1' }]
+  await t.rejects(copy({ survivors: compacted }), { code: 'NewerMemberExists' }, 'so is one with a later compaction')
   t.strictSame(await copy({ survivors, isForced: true }), [BigInt(revision), 'NewerMemberExists'])
 
   const failsOnce = join(await temporaryDirectory(t), 'etcd')

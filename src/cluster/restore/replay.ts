@@ -138,8 +138,8 @@ async function replayAndCompare (
   const ahead = survivors.filter(({ revision }) => BigInt(revision) > appliedRevision)
   for (const { url, revision, match } of await replay(etcd, ahead)) {
     if (match === 'incomparable') {
-      const message = `the data here has reached the revision of the member at ${url}, but their writes cannot be ` +
-        'compared, because only one of them has applied the last compaction'
+      const message = `the data here has reached the revision of the member at ${url}, but cannot be compared with ` +
+        'it, because it was compacted later. Keep that member\'s data until you have checked that no write is missing'
       onEvent({ kind: 'warning', code: 'SurvivorNotCompared', message })
     }
     if (match !== 'unmatched') continue
@@ -178,5 +178,7 @@ export function matchHashes (own: HashResponse, { hash, compactRevision }: Appli
   if (own.kind === 'compacted') return 'incomparable'
   if (own.kind !== 'hash' || hash === undefined) return 'unmatched'
   if (own.hash === hash) return 'same'
-  return String(own.compactRevision) === compactRevision ? 'unmatched' : 'incomparable'
+  // If only the survivor has a compaction, the copy lacks a committed entry, and so every later one.
+  const isCompactedLater = compactRevision !== undefined && own.compactRevision > BigInt(compactRevision)
+  return isCompactedLater ? 'incomparable' : 'unmatched'
 }

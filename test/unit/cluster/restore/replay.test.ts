@@ -5,7 +5,7 @@ import type { HashResponse } from '../../../../src/member/etcd/hash.ts'
 const MEMBER = { url: 'https://other:2380', revision: 9n, compactRevision: 3n, hash: '1', isLeaderless: true }
 const OWN = { kind: 'hash', hash: '1', currentRevision: 12n, compactRevision: 3n } as const
 
-t.test('hashes differ only if they cover the same history', async t => {
+t.test('a different hash is excused only by a later compaction of the copy', async t => {
   const [survivor] = listAppliedData([MEMBER])
   const cases: Record<string, [HashResponse, string]> = {
     'the same writes': [OWN, 'same'],
@@ -13,7 +13,7 @@ t.test('hashes differ only if they cover the same history', async t => {
     'fewer writes': [{ kind: 'behind' }, 'unmatched'],
     'no response': [{ kind: 'unknown' }, 'unmatched'],
     'a later compaction': [{ ...OWN, hash: '2', compactRevision: 5n }, 'incomparable'],
-    'an earlier one': [{ ...OWN, hash: '2', compactRevision: -1n }, 'incomparable'],
+    'an earlier one': [{ ...OWN, hash: '2', compactRevision: -1n }, 'unmatched'],
     'one beyond the revision of the survivor': [{ kind: 'compacted' }, 'incomparable']
   }
   for (const [name, [own, match]] of Object.entries(cases)) t.equal(matchHashes(own, survivor!), match, name)
