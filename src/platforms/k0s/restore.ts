@@ -1,5 +1,5 @@
 /** Plans `restore --from-local-data` on a k0s controller, which makes it the only member of its cluster. */
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import type { PlanContext } from '../../cluster/plan/context.ts'
 import type { Plan, Planner } from '../../cluster/plan/plan.ts'
 import { applyStep, runTransaction, verifyStep } from '../../cluster/plan/transaction.ts'
@@ -131,6 +131,9 @@ function installStep ({ planInstall }: K0sRestoreRequest): Step {
     } catch (error) {
       signal.throwIfAborted()
       onEvent({ kind: 'warning', code: 'ControllerUnprotected', message: errorMessage(error) })
+      // Without the guard, k0s would bootstrap after a power cut between the renames. The start enables it again.
+      await systemctl('disable', K0S_SERVICE)
+      await durable.flush(dirname(enablementLinkPath(K0S_SERVICE)))
     }
     checkpoint(UNFINISHED)
   })

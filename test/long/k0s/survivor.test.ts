@@ -107,3 +107,21 @@ for (const walDir of [undefined, '/srv/wal']) {
     await t.resolves(survivor.mustRun(READ_OBJECT), 'also after another power cut')
   })
 }
+
+t.test('k0s creates no cluster after a power cut, even if the guard could not be installed', async t => {
+  const [survivor, lost] = await bootControllers(t, 2) as [Controller, Controller]
+  await startCluster(survivor, lost)
+  await survivor.mustRun(`${CREATE_OBJECT} && sync`)
+  await lost.cutPower()
+  await survivor.mustRun('cd /etc/systemd/system && systemctl disable --now lockkeeper && ' +
+    'rm -r lockkeeper.service* k0scontroller.service.d/*lockkeeper* && systemctl mask lockkeeper && sync')
+
+  await cutPowerAtRename(survivor, `${ETCD_DIR}/restore/etcd/member`)
+  t.notOk(await survivor.check('systemctl is-enabled k0scontroller'), 'k0s does not start at boot')
+  t.notOk(await survivor.check(`test -e ${ETCD_DIR}/member`), 'k0s has created no cluster')
+
+  await survivor.mustRun('systemctl unmask lockkeeper')
+  t.match(await survivor.run(`${RESTORE} --yes`), { code: 0, output: 'Finish the interrupted restore' })
+  await t.resolves(survivor.mustRun(READ_OBJECT))
+  t.ok(await survivor.check('systemctl is-enabled k0scontroller'), 'k0s starts at boot again')
+})
