@@ -227,7 +227,7 @@ function explainFailure (error: unknown, path: string, signal: AbortSignal): unk
 }
 
 function formatBackupReport ({ path, sizeBytes, node, revision, warnings }: BackupReport): string {
-  const saved = warnings.some(({ code }) => code === CHECKSUMS_ONLY) ? 'Saved' : 'Saved and verified'
+  const saved = warnings.some(({ code }) => code === CHECKSUMS_ONLY) ? 'Saved' : 'Saved and checked'
   const outcome = path === STDOUT ? 'Wrote the backup to stdout' : `${saved} ${path}`
   return `${outcome} (${formatSize(sizeBytes)}, revision ${revision}, from ${node}).`
 }

@@ -63,7 +63,7 @@ t.test('a backup of a damaged database is not verified, displaces nothing, and i
   const { client } = createRawClient(t, (await node.readMember()).clientUrl, tls)
   for (let index = 0; index < 40; index++) await client.put(`k${index}`).value(`marker-${index}-${'x'.repeat(600)}`)
   const path = join(out, 'backup.tgz')
-  t.match(await lockkeeper('backup', path, dataDir), { code: 0, stdout: 'Saved and verified' })
+  t.match(await lockkeeper('backup', path, dataDir), { code: 0, stdout: 'Saved and checked' })
   const good = await readFile(path)
   await until('there is a backup', async () => backUpNow(memberDir, new AbortController().signal))
   const listScheduled = async (): Promise<string[]> =>

@@ -170,7 +170,7 @@ await t.test('under systemd', async t => {
 
   await t.test('root owns the file, also in a directory that the service user cannot write or shares', async t => {
     for (const path of ['/root/backup.tgz', '/tmp/backup.tgz']) {
-      t.match(await node.mustRun(`lockkeeper backup ${path}`), 'Saved and verified')
+      t.match(await node.mustRun(`lockkeeper backup ${path}`), 'Saved and checked')
       t.equal(await node.mustRun(`stat -c '%U %a' ${path}`), 'root 600\n')
     }
   })
