@@ -10,7 +10,7 @@ import { UsageError } from '../lib/errors.ts'
 
 /** These commands change nothing in the cluster, or run a node, which must always start. */
 const IGNORING_DRY_RUN = [
-  'status', 'history', 'health', 'doctor', 'list', 'show', 'backup', 'verify', 'completion', 'complete',
+  'status', 'history', 'health', 'doctor', 'list', 'show', 'backup', 'verify', 'docs', 'completion', 'complete',
   'run', 'serve', 'join', 'guard', 'sync', 'handover', 'recover', 'bootstrap', 'stage-restore'
 ]
 

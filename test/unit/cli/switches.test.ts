@@ -8,7 +8,7 @@ import { applyConfig, applySharedDryRun } from '../../../src/cli/config-file.ts'
 import { loadProgram } from '../../../src/cli/program.ts'
 import { parseRunOptions } from '../../../src/cli/restore-target.ts'
 import { flattenCommands } from '../../../src/cli/run.ts'
-import { applySwitchVariables, isSwitch } from '../../../src/cli/switches.ts'
+import { addDryRunRefusal, applySwitchVariables, isSwitch } from '../../../src/cli/switches.ts'
 import { variableName } from '../../../src/config/options.ts'
 import { lockkeeper, temporaryDirectory } from '../../support/server.ts'
 
@@ -91,6 +91,13 @@ t.test('the command line refuses an invalid switch before it acts', async t => {
   const config = join(await temporaryDirectory(t), 'config.yaml')
   await writeFile(config, 'dry-run: perhaps\n')
   t.match(await lockkeeper('restore', '--config', config, 'backup.tar.gz'), { code: 2, stderr: /"dry-run"/ })
+})
+
+t.test('the manual can be read although a dry run is asked for', async t => {
+  const command = new Command('docs')
+  const rejectDryRun = addDryRunRefusal(command)
+  applySwitchVariables(command, { LOCKKEEPER_DRY_RUN: 'true' })
+  t.doesNotThrow(rejectDryRun)
 })
 
 t.test('every command that has a dry run takes it from the file in LOCKKEEPER_CONFIG', async t => {
