@@ -101,6 +101,7 @@ async function tryCa (
     // The etcd client has connected. It tolerates more than plain OpenSSL, which the join API's clients use.
     const secureContext = clientContext({ ca: bundle, ...client })
     const socket = connect({ host: urlHost(endpoint), port: urlPort(endpoint), secureContext })
+    socket.setTimeout(TIMEOUT_MS, () => socket.destroy(new Error('the TLS handshake with etcd timed out')))
     return ok(await once(socket, 'secureConnect', { signal }).finally(() => socket.destroy()))
   })
 }
