@@ -2,6 +2,7 @@
 import t from 'tap'
 import type { FindingCode } from '../../../src/api/schemas/finding-codes.ts'
 import type { Finding } from '../../../src/api/status/findings.ts'
+import { buildEtcdTools } from '../../support/etcd-releases.ts'
 import { buildExecutable } from '../../support/executable.ts'
 import { bootMachines, copyBinaries, readFindings } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
@@ -11,7 +12,11 @@ buildExecutable()
 
 const machines = await bootMachines(t, 4)
 const [first, second, third, spare] = machines as [Machine, Machine, Machine, Machine]
-for (const machine of machines) await copyBinaries(machine)
+const tools = await buildEtcdTools()
+for (const machine of machines) {
+  await copyBinaries(machine)
+  await machine.copy(tools, '/usr/bin/etcdutl')
+}
 await third.mustRun('mkdir /srv/etcd && mount -t tmpfs -o size=1g,nr_inodes=2000,mode=700 tmpfs /srv/etcd')
 await first.mustRun('./lockkeeper install member --init')
 const token = (await first.mustRun('lockkeeper token create')).trim()
