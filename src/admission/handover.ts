@@ -73,8 +73,8 @@ export class Handover {
     this.#move = undefined
     const view = await views.refresh()
     const leader = view?.members.find(({ id }) => id === view.leader)
-    const isFit = view !== undefined && readyVoters(view).some(({ id }) => id === move.from)
-    if (isFit && leader !== undefined && leader.id !== move.from) {
+    const isReady = view !== undefined && readyVoters(view).some(({ id }) => id === move.from)
+    if (isReady && leader !== undefined && leader.id !== move.from) {
       await membership.moveLeader(leader, move.from, CALL_OPTIONS)
     }
     this.#failures++

@@ -13,7 +13,7 @@ import { checkCaughtUp, checkMayStop, decideEnd, decideTurn } from './rules/main
 import type { EndRequest, EndStart, TurnRequest } from './rules/maintenance.ts'
 import { DEFAULT_POLICY } from './rules/policy.ts'
 import { displayName, explainStaleView, ignoreMaintenance } from './rules/quorum.ts'
-import { extendWait, findObstacle, NO_WAIT } from './rules/restart.ts'
+import { classifyBlocker, extendWait, NO_WAIT } from './rules/restart.ts'
 import type { RestartWait, WaitLimits } from './rules/restart.ts'
 import { mustWait, refuse } from './rules/types.ts'
 import type {
@@ -65,7 +65,7 @@ export async function beginMaintenance (
 }
 
 /**
- * Like {@link beginMaintenance}, for a restart, which gives up on each obstacle after its own time.
+ * Like {@link beginMaintenance}, for a restart, which gives up on each kind of blocker after its own time.
  * @param findLimits returns the limits, given the wait so far
  */
 export async function beginRestart (
@@ -77,10 +77,10 @@ export async function beginRestart (
   let wait = NO_WAIT
   let countedUntilMs = clock.now()
   function isWorthWaiting (blocker: Wait): boolean {
-    const obstacle = findObstacle(blocker, views.latest())
-    wait = extendWait(wait, obstacle, clock.now() - countedUntilMs)
+    const kind = classifyBlocker(blocker, views.latest())
+    wait = extendWait(wait, kind, clock.now() - countedUntilMs)
     countedUntilMs = clock.now()
-    return (wait.spentMs[obstacle] ?? 0) < findLimits(wait)[obstacle]
+    return (wait.spentMs[kind] ?? 0) < findLimits(wait)[kind]
   }
   const attempt: Attempt<Begun> = async view => tryBegin(context, { ...request, isRestart: true }, handover, view)
   const result = await retryWhileBlocked(context, options, attempt, isWorthWaiting)
@@ -213,8 +213,8 @@ export async function endMaintenance (
   let unconfirmed: Maintenance | undefined
   return retryWhileBlocked<Ended>(context, options, async view => {
     // A restart's turn is ended at boot, when the clock may be wrong, and only its own host repeats it.
-    const isBlind = view?.stale !== false && request.isRestart !== true
-    if (isBlind) start = { blindSinceMs: startedAtMs, ...start }
+    const lacksRevision = view?.stale !== false && request.isRestart !== true
+    if (lacksRevision) start = { requestedAtMs: startedAtMs, ...start }
     if (view === undefined) return describeOutage(views)
     const verdict = decideEnd(view, request, start)
     if (verdict.kind === 'no-turn') return { kind: 'ended', turn: unconfirmed }

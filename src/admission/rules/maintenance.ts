@@ -109,7 +109,7 @@ export interface EndStart {
   /** The revision of the turn that it read first, or 0 if there was none. */
   readonly modRevision?: bigint | undefined
   /** When it started, in milliseconds since the epoch. Set only if etcd did not respond then. */
-  readonly blindSinceMs?: number | undefined
+  readonly requestedAtMs?: number | undefined
 }
 
 export type EndVerdict =
@@ -134,10 +134,10 @@ export function decideEnd (view: ClusterView, request: EndRequest, start: EndSta
 }
 
 /** The clocks of two hosts are compared only if there is no revision. If they differ, a second `end` succeeds. */
-function isTakenSince (turn: StoredMaintenance, { modRevision, blindSinceMs }: EndStart): boolean {
+function isTakenSince (turn: StoredMaintenance, { modRevision, requestedAtMs }: EndStart): boolean {
   if (modRevision !== undefined) return turn.modRevision !== modRevision
   const takenAtMs = parseTimestamp(turn.repeatedAt ?? turn.since)
-  return blindSinceMs !== undefined && takenAtMs !== undefined && takenAtMs > blindSinceMs
+  return requestedAtMs !== undefined && takenAtMs !== undefined && takenAtMs > requestedAtMs
 }
 
 /** Returns a wait unless the member could count toward the quorum again. */

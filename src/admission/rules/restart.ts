@@ -9,24 +9,24 @@ const DEGRADED_MS = 30_000
 const ELECTION_MS = 3_000
 
 /**
- * What is in the way of a restart.
+ * What blocks a restart.
  * - restart, operator: another member's turn of that kind.
  * - change: a join, a removal or a defragmentation.
  * - degraded: a voter that the quorum needs is missing, etcd is slow, or no server is completing a join.
  * - outage: this host has no quorum, or no connection to etcd.
  * - lasting: whatever only an operator can repair.
  */
-export type Obstacle = 'restart' | 'operator' | 'change' | 'degraded' | 'outage' | 'lasting'
+export type BlockerKind = 'restart' | 'operator' | 'change' | 'degraded' | 'outage' | 'lasting'
 
-/** How long to wait for each obstacle, in milliseconds. */
-export type WaitLimits = Readonly<Record<Obstacle, number>>
+/** How long to wait for each kind of blocker, in milliseconds. */
+export type WaitLimits = Readonly<Record<BlockerKind, number>>
 
 /** A restart's wait so far. */
 export interface RestartWait {
   /** Whether another member has had the turn. */
   readonly followsTurn: boolean
-  /** The time that each obstacle has taken. */
-  readonly spentMs: Readonly<Partial<Record<Obstacle, number>>>
+  /** The time that each kind of blocker has taken. */
+  readonly spentMs: Readonly<Partial<Record<BlockerKind, number>>>
 }
 
 export const NO_WAIT: RestartWait = { followsTurn: false, spentMs: {} }
@@ -37,7 +37,7 @@ export function isRestarting (view: ClusterView, member: Pick<Member, 'id'>): bo
 }
 
 /** Classifies the reason for which a restart has got no turn. */
-export function findObstacle ({ reason }: Wait, view: ClusterView | undefined): Obstacle {
+export function classifyBlocker ({ reason }: Wait, view: ClusterView | undefined): BlockerKind {
   if (reason === 'MaintenanceInProgress') return view?.maintenance?.isRestart === true ? 'restart' : 'operator'
   if (reason === 'JoinInProgress' || reason === 'Defragmenting') {
     const isAbandoned = view !== undefined && view.lock === undefined && pendingMembers(view).length > 0
@@ -59,7 +59,7 @@ export function limitUnitWait (turnTimeoutMs: number, { followsTurn }: RestartWa
   }
 }
 
-/** Returns the limits for an installer, which asks its operator instead of going on. */
+/** Returns the limits for an installer, which asks its operator instead of continuing. */
 export function limitInstallerWait ({ followsTurn }: RestartWait): WaitLimits {
   return {
     restart: Infinity,
@@ -73,8 +73,8 @@ export function limitInstallerWait ({ followsTurn }: RestartWait): WaitLimits {
 }
 
 /** Adds the time of one attempt to a wait. After another member's turn, the cluster gets new time to settle. */
-export function extendWait (wait: RestartWait, obstacle: Obstacle, elapsedMs: number): RestartWait {
-  const spentMs = { ...wait.spentMs, [obstacle]: (wait.spentMs[obstacle] ?? 0) + elapsedMs }
-  const isTurn = obstacle === 'restart' || obstacle === 'operator'
+export function extendWait (wait: RestartWait, kind: BlockerKind, elapsedMs: number): RestartWait {
+  const spentMs = { ...wait.spentMs, [kind]: (wait.spentMs[kind] ?? 0) + elapsedMs }
+  const isTurn = kind === 'restart' || kind === 'operator'
   return isTurn ? { followsTurn: true, spentMs: { ...spentMs, degraded: 0, outage: 0 } } : { ...wait, spentMs }
 }

@@ -142,8 +142,8 @@ async function end (cluster: Cluster, nameOrId: string | undefined, flags: EndFl
   if (member === undefined) return NO_MEMBER + describeOtherTurn(view)
   const label = formatMember(member)
   const force = flags.force === true
-  const isBlind = hasWaited || view.stale
-  const start = isBlind ? { blindSinceMs: startedAtMs } : { modRevision: view.maintenance?.modRevision ?? 0n }
+  const lacksRevision = hasWaited || view.stale
+  const start = lacksRevision ? { requestedAtMs: startedAtMs } : { modRevision: view.maintenance?.modRevision ?? 0n }
   const context = { ...cluster, replicaId: REPLICA_ID }
   const result = await endMaintenance(context, { memberId: member.id, force }, remainingWait(), start)
   if (result.kind !== 'ended') throw toError(`cannot end the maintenance of ${label}`, result, adviseOnEnd(result))

@@ -37,7 +37,7 @@ export function takeTurnCommand (): Command {
     // The unit takes silence for a damaged executable.
     print(`asking for a turn before the ${flags.reason}`)
     const outcome = await withCluster(flags.target, async cluster => takeTurn(cluster, flags.reason))
-      .catch((error: unknown) => `going on without a turn: ${errorMessage(error)}`)
+      .catch((error: unknown) => `continuing without a turn: ${errorMessage(error)}`)
     print(outcome)
   })
 }

@@ -7,7 +7,7 @@ import type { AdmissionDeps } from '../../admission/ports.ts'
 import { describeOutage } from '../../admission/responses.ts'
 import { causesOutage, checkMayStop, decideTurn } from '../../admission/rules/maintenance.ts'
 import { voters } from '../../admission/rules/quorum.ts'
-import { findObstacle, limitInstallerWait } from '../../admission/rules/restart.ts'
+import { classifyBlocker, limitInstallerWait } from '../../admission/rules/restart.ts'
 import type { ClusterView, Refusal, Wait } from '../../admission/rules/types.ts'
 import { startViewCache } from '../../admission/view.ts'
 import type { PlanContext } from '../../cluster/plan/context.ts'
@@ -160,7 +160,7 @@ async function takeTurn (
   }
   const first = await ask(false)
   const { blocker } = first
-  const isDegraded = blocker?.kind === 'wait' && findObstacle(blocker, context.views.latest()) === 'degraded'
+  const isDegraded = blocker?.kind === 'wait' && classifyBlocker(blocker, context.views.latest()) === 'degraded'
   if (!isDegraded) return first
   const forced = await ask(true)
   return { ...forced, blocker: forced.blocker ?? blocker, followsTurn: first.followsTurn || forced.followsTurn }

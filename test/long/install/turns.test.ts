@@ -82,9 +82,9 @@ await t.test('a stop ends the wait of a restart, and a crash does not wait', asy
 
 await t.test('a restart waits for an operator\'s turn only as long as turn-timeout says', async t => {
   await first.mustRun('lockkeeper settings set turn-timeout=5s')
-  t.match(await logDuring(second, 'systemctl restart etcd'), /going on without a turn: .* is in maintenance/)
+  t.match(await logDuring(second, 'systemctl restart etcd'), /continuing without a turn: .* is in maintenance/)
   await first.mustRun('lockkeeper settings set turn-timeout=0')
-  t.match(await logDuring(second, 'systemctl restart etcd'), 'going on without a turn: the setting turn-timeout is 0')
+  t.match(await logDuring(second, 'systemctl restart etcd'), 'continuing without a turn: the setting turn-timeout is 0')
   await first.mustRun('lockkeeper settings set turn-timeout=10m')
 })
 
@@ -114,5 +114,5 @@ await t.test('an uninstall removes the unit', async t => {
   t.equal(await third.mustRun('find /etc/systemd/system -name "lockkeeper-turn*"'), '')
   t.notOk(await third.run('systemctl is-active --quiet lockkeeper-turn').then(({ code }) => code === 0))
   t.match(await third.run('./lockkeeper maintenance end'), { code: 0, output: 'no turn' })
-  t.match(await logDuring(second, 'systemctl restart etcd'), 'going on without a turn: the cluster has two voters')
+  t.match(await logDuring(second, 'systemctl restart etcd'), 'continuing without a turn: the cluster has two voters')
 })

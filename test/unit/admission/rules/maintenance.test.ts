@@ -119,7 +119,7 @@ const restartCases: Record<string, readonly [view: ClusterView, request: TurnReq
   'within its own turn': [view(three, restarting(m1)), RESTART, 'pass'],
   'another of five has the turn': [view(five, restarting(m3)), RESTART, 'MaintenanceInProgress'],
   'a server ignores turns': [view(three, server('0.1.0')), RESTART, 'begin'],
-  'two voters, whoever has the turn': [view([m1, m2], inMaintenance(m2)), RESTART, 'OutageNotAccepted'],
+  'two voters, even if the other has the turn': [view([m1, m2], inMaintenance(m2)), RESTART, 'OutageNotAccepted'],
   'forced beside a voter that is down': [view([m1, m2, dead(m3)]), FORCED, 'begin'],
   'forced beside a pending member': [view([...three, unstarted('m4')]), FORCED, 'begin'],
   'forced while the join lock is held': [view(three, { lock: lockHeldFor('m4') }), FORCED, 'JoinInProgress'],
@@ -148,11 +148,11 @@ const endCases: Record<string, EndCase> = {
   'an operator\'s turn, for a restart': [atNoon, { isRestart: true, force: true }, {}, 'no-turn'],
   'its holder\'s turn': [atNoon, { holder: 'ops@m1' }, {}, 'end'],
   'another holder\'s turn': [atNoon, { holder: 'member m1' }, {}, 'TurnNotOwned'],
-  'the turn that it first read': [atNoon, {}, { modRevision: 7n, blindSinceMs: 0 }, 'end'],
+  'the turn that it first read': [atNoon, {}, { modRevision: 7n, requestedAtMs: 0 }, 'end'],
   'a turn that has changed since': [atNoon, { force: true }, { modRevision: 6n }, 'TurnNotOwned'],
-  'a turn from before its wait for etcd': [atNoon, {}, { blindSinceMs: Date.parse(NOON) + 1 }, 'end'],
-  'a turn taken during that wait': [atNoon, {}, { blindSinceMs: Date.parse(NOON) - 1 }, 'TurnNotOwned'],
-  'a turn repeated during that wait': [repeatedAtNoon, {}, { blindSinceMs: Date.parse(NOON) - 1 }, 'TurnNotOwned']
+  'a turn from before its wait for etcd': [atNoon, {}, { requestedAtMs: Date.parse(NOON) + 1 }, 'end'],
+  'a turn taken during that wait': [atNoon, {}, { requestedAtMs: Date.parse(NOON) - 1 }, 'TurnNotOwned'],
+  'a turn repeated during that wait': [repeatedAtNoon, {}, { requestedAtMs: Date.parse(NOON) - 1 }, 'TurnNotOwned']
 }
 
 for (const [name, [fields, endRequest, start, expected]] of Object.entries(endCases)) {

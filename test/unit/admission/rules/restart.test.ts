@@ -1,6 +1,6 @@
 import t from 'tap'
 import { beginRestart } from '../../../../src/admission/maintenance.ts'
-import { extendWait, findObstacle, limitUnitWait, NO_WAIT } from '../../../../src/admission/rules/restart.ts'
+import { classifyBlocker, extendWait, limitUnitWait, NO_WAIT } from '../../../../src/admission/rules/restart.ts'
 import type { RestartWait } from '../../../../src/admission/rules/restart.ts'
 import { mustWait } from '../../../../src/admission/rules/types.ts'
 import type { ClusterView } from '../../../../src/admission/rules/types.ts'
@@ -33,7 +33,7 @@ const cases: Record<string, Case> = {
 
 for (const [name, [reason, cluster, wait, limitMs]] of Object.entries(cases)) {
   t.test(`a restart under systemd meets ${name}`, async t => {
-    t.equal(limitUnitWait(TURN_TIMEOUT_MS, wait)[findObstacle(mustWait(reason, ''), cluster)], limitMs)
+    t.equal(limitUnitWait(TURN_TIMEOUT_MS, wait)[classifyBlocker(mustWait(reason, ''), cluster)], limitMs)
   })
 }
 
