@@ -1,7 +1,7 @@
 version: 2
 updates:
   - package-ecosystem: npm
-    directories: [/, /test/mutation, /test/long/library/linters]
+    directories: [/, /test/tools/mutation, /test/long/library/linters]
     schedule: { interval: weekly }
     cooldown: { default-days: 7 }
     groups:
@@ -17,5 +17,5 @@ updates:
     directory: /
     schedule: { interval: monthly }
   - package-ecosystem: gomod
-    directory: /test/soak/workload
+    directory: /test/tools/soak/workload
     schedule: { interval: monthly }

@@ -18,7 +18,7 @@ import { REASONS } from '../src/lib/reasons.ts'
 import { registerSplitBrainMetric } from '../src/member/fencing/plugin.ts'
 import { registerProtectionMetric } from '../src/server/k0s/monitor.ts'
 import { registerSharedUrlMetrics } from '../src/server/shared-url-monitor.ts'
-import { withTeardown } from '../test/bench/benchmark.ts'
+import { withTeardown } from '../test/tools/bench/benchmark.ts'
 import { createTestApp } from '../test/support/app.ts'
 import { OPENAPI_FILE, WITH_FENCE_ROUTES } from '../test/support/openapi.ts'
 

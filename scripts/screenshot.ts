@@ -2,7 +2,7 @@
 import { mkdir } from 'node:fs/promises'
 import { dirname, join, relative } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { withTeardown } from '../test/bench/benchmark.ts'
+import { withTeardown } from '../test/tools/bench/benchmark.ts'
 import { launchBrowser } from '../test/support/browser.ts'
 import type { Teardown } from '../test/support/etcd.ts'
 import {

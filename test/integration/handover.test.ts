@@ -1,4 +1,4 @@
-/** Checks the transfer of leadership before a planned stop. test/bench/rolling-restart.ts measures its effect. */
+/** Checks the transfer of leadership before a planned stop. test/tools/bench/rolling-restart.ts measures its effect. */
 import t from 'tap'
 import { handOverLeadership } from '../../src/member/etcd/handover.ts'
 import type { JoinEvent } from '../../src/member/events.ts'

@@ -3,8 +3,8 @@ import t from 'tap'
 
 const env = { ...process.env, TEST_EXPLORATION: 'full' }
 
-const explorers = ['recovery', 'rollout', 'election'].map(name => `test/explorer/${name}.test.ts`)
+const explorers = ['recovery', 'rollout', 'election'].map(name => `test/tools/explorer/${name}.test.ts`)
 
-for (const file of ['test/sim/seeds.test.ts', ...explorers]) {
+for (const file of ['test/tools/sim/seeds.test.ts', ...explorers]) {
   t.spawn(process.execPath, [...process.execArgv, file], { env, timeout: 1_200_000 }, file)
 }

@@ -10,7 +10,7 @@ import type { Test } from 'tap'
 import type { FindingCode } from '../../src/api/schemas/finding-codes.ts'
 import type { Finding } from '../../src/api/status/findings.ts'
 import { errorMessage } from '../../src/lib/errors.ts'
-import { buildWorkload } from '../soak/workload.ts'
+import { buildWorkload } from '../tools/soak/workload.ts'
 import { until } from '../support/until.ts'
 import {
   BUSYBOX, ChartRelease, install, listPods, RECOVERY_TIMEOUT_MS, run, StaticRelease

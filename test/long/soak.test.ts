@@ -6,7 +6,7 @@
  * SOAK_SEED is the first seed. Further seeds start until SOAK_MINUTES have passed. SOAK_PLAN=slow selects a short plan
  * with only the slow faults, and SOAK_EXECUTABLE another build to test.
  *
- * It checks these promises, and ends with the audit of test/audit/. A check that a fault prevents prints UNCHECKED.
+ * It checks these promises, and ends with the audit of test/tools/audit/. A check that a fault prevents prints UNCHECKED.
  * - Each key's history is linearizable, per cluster ID, and no revision goes back.
  * - No cluster that has served undisturbed for over a minute stops permanently, except by `fence` or `restore --force`.
  * - A cluster that has served since the last `restore` or `fence` serves after every round, if a majority has its data.
@@ -25,13 +25,13 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 
 import { join } from 'node:path'
 import t from 'tap'
 import { decodeJoinToken } from '../../src/api/tokens/join-token.ts'
-import { createPlan, createSlowPlan } from '../soak/plan.ts'
-import { runPlan } from '../soak/run.ts'
-import { Testbed } from '../soak/testbed.ts'
-import { drawTimeline, formatEvent, formatTimeline } from '../soak/timeline.ts'
-import { formatTotals } from '../soak/totals.ts'
-import type { Run } from '../soak/totals.ts'
-import { buildWorkload, checkLinearizability, falsifyRead } from '../soak/workload.ts'
+import { createPlan, createSlowPlan } from '../tools/soak/plan.ts'
+import { runPlan } from '../tools/soak/run.ts'
+import { Testbed } from '../tools/soak/testbed.ts'
+import { drawTimeline, formatEvent, formatTimeline } from '../tools/soak/timeline.ts'
+import { formatTotals } from '../tools/soak/totals.ts'
+import type { Run } from '../tools/soak/totals.ts'
+import { buildWorkload, checkLinearizability, falsifyRead } from '../tools/soak/workload.ts'
 import { buildExecutable, EXECUTABLE, REPO_ROOT } from '../support/executable.ts'
 import type { Machine } from '../support/machines.ts'
 

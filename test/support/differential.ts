@@ -1,5 +1,5 @@
 /**
- * The harness for differential tests of the etcd model (test/sim/etcd.ts). Virtual time follows the wall clock, so the
+ * The harness for differential tests of the etcd model (test/tools/sim/etcd.ts). Virtual time follows the wall clock, so the
  * model and a real cluster receive each operation at the same moment.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -10,10 +10,10 @@ import { createEndpoint } from '../../src/etcd/client/endpoint.ts'
 import type { Endpoint, UnaryCalls } from '../../src/etcd/client/endpoint.ts'
 import { fail, isOutcomeUnknown, isStarted } from '../../src/lib/etcd.ts'
 import type { EtcdResult, Member } from '../../src/lib/etcd.ts'
-import { Random, Simulation } from '../sim/engine.ts'
-import { EtcdCluster } from '../sim/etcd.ts'
-import type { EtcdNode, NodeExitCause } from '../sim/etcd.ts'
-import { Network } from '../sim/network.ts'
+import { Random, Simulation } from '../tools/sim/engine.ts'
+import { EtcdCluster } from '../tools/sim/etcd.ts'
+import type { EtcdNode, NodeExitCause } from '../tools/sim/etcd.ts'
+import { Network } from '../tools/sim/network.ts'
 import { startMember } from './etcd.ts'
 import type { TestMember } from './etcd.ts'
 import { until } from './until.ts'

@@ -3,9 +3,9 @@
  * checker to report a violation in a run that the unmodified source passes.
  */
 import t from 'tap'
-import { BUGS, DETECTING_SCENARIOS } from '../../sim/bugs.ts'
-import { buildSimulation, findViolations, simulate } from '../../sim/build.ts'
-import { SEEDS_PER_HISTORY } from '../../sim/histories.ts'
+import { BUGS, DETECTING_SCENARIOS } from '../../tools/sim/bugs.ts'
+import { buildSimulation, findViolations, simulate } from '../../tools/sim/build.ts'
+import { SEEDS_PER_HISTORY } from '../../tools/sim/histories.ts'
 
 const MAX_SEEDS = 5_000
 

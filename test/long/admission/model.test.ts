@@ -1,5 +1,5 @@
 /**
- * Differential test of the simulation's etcd model (test/sim/etcd.ts). It applies random sequences of membership calls,
+ * Differential test of the simulation's etcd model (test/tools/sim/etcd.ts). It applies random sequences of membership calls,
  * starts, kills and disk wipes to both the model and a real cluster.
  *
  * The test compares the outcome of every call. Once a step has finished, it also compares each host's state: whether
@@ -25,7 +25,7 @@ import { formatVersion, requiresAllVoters } from '../../../src/etcd/version.ts'
 import { errorMessage } from '../../../src/lib/errors.ts'
 import type { Member } from '../../../src/lib/etcd.ts'
 import { findEtcd } from '../../../src/member/etcd/binary.ts'
-import { Random } from '../../sim/engine.ts'
+import { Random } from '../../tools/sim/engine.ts'
 import { ClusterPair, UNKNOWN_OUTCOME } from '../../support/differential.ts'
 import type { Host, Outcomes } from '../../support/differential.ts'
 

@@ -1,7 +1,7 @@
 /** Checks each way in which a client can connect, while the chart's options are turned on one after the other. */
 import t from 'tap'
 import type { Test } from 'tap'
-import { buildWorkload } from '../../soak/workload.ts'
+import { buildWorkload } from '../../tools/soak/workload.ts'
 import { until } from '../../support/until.ts'
 import { ChartRelease, etcdctl, IMAGE, install, listPods, RESTRICTED_CONTAINER } from './release.ts'
 

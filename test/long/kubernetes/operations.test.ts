@@ -6,7 +6,7 @@ import t from 'tap'
 import type { Finding } from '../../../src/api/status/findings.ts'
 import { signNotice } from '../../../src/member/fencing/notice.ts'
 import { MIN_SERVING_MS } from '../../../src/member/fencing/rules.ts'
-import { buildWorkload } from '../../soak/workload.ts'
+import { buildWorkload } from '../../tools/soak/workload.ts'
 import { capture } from '../../support/capture.ts'
 import { until } from '../../support/until.ts'
 import {

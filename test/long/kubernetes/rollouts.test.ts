@@ -1,6 +1,6 @@
 /** Checks that a rollout neither costs the quorum nor blocks the upgrade that repairs a release. */
 import t from 'tap'
-import { buildWorkload } from '../../soak/workload.ts'
+import { buildWorkload } from '../../tools/soak/workload.ts'
 import { until } from '../../support/until.ts'
 import { ChartRelease, etcdctl, IMAGE, install, listPods, RECOVERY_TIMEOUT_MS, UNSCHEDULABLE } from './release.ts'
 

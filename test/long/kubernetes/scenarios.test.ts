@@ -1,7 +1,7 @@
 /** Runs the same faults against the chart and against a static StatefulSet, and prints both results. */
 import t from 'tap'
 import { errorMessage } from '../../../src/lib/errors.ts'
-import { buildWorkload } from '../../soak/workload.ts'
+import { buildWorkload } from '../../tools/soak/workload.ts'
 import { until } from '../../support/until.ts'
 import {
   BLACK_HOLE, ChartRelease, install, listPods, NO_API, NotWholeError, OLD_IMAGE, ON_DELETE, StaticRelease

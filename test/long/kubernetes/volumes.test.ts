@@ -1,6 +1,6 @@
 /** Checks the chart on volumes that have a past: copies, those of another pod, and those of another chart. */
 import t from 'tap'
-import { buildWorkload } from '../../soak/workload.ts'
+import { buildWorkload } from '../../tools/soak/workload.ts'
 import { capture } from '../../support/capture.ts'
 import { until } from '../../support/until.ts'
 import {

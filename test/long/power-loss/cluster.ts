@@ -5,7 +5,7 @@ import type { Teardown } from '../../support/etcd.ts'
 import { bootMachines, copyBinaries, FIND_ETCD } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
-import type { Random } from '../../soak/random.ts'
+import type { Random } from '../../tools/soak/random.ts'
 import { createToken } from '../restore/helpers.ts'
 
 /** Where a member keeps its credentials. */

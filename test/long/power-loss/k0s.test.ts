@@ -3,7 +3,7 @@
  * see ../k0s/helpers.ts. Otherwise it is a stand-in.
  */
 import assert from 'node:assert/strict'
-import type { Random } from '../../soak/random.ts'
+import type { Random } from '../../tools/soak/random.ts'
 import { buildEtcdTools } from '../../support/etcd-releases.ts'
 import type { Teardown } from '../../support/etcd.ts'
 import { startFakeK0s, waitForK0s } from '../../support/machines.ts'

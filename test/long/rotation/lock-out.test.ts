@@ -1,6 +1,6 @@
 /** Carries out the runbook for a compromised host under writes, while that host uses whatever it has. */
 import t from 'tap'
-import { Random } from '../../soak/random.ts'
+import { Random } from '../../tools/soak/random.ts'
 import { buildExecutable } from '../../support/executable.ts'
 import { readFindings, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'

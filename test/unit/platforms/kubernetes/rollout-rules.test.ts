@@ -1,4 +1,4 @@
-/** The cases that test/explorer/rollout.ts does not model, and one of each that it does. */
+/** The cases that test/tools/explorer/rollout.ts does not model, and one of each that it does. */
 import t from 'tap'
 import {
   decideStop, MAX_DENIED_MS, MAX_WITHOUT_QUORUM_MS, selectPodsToReplace, SHUTDOWN_MS

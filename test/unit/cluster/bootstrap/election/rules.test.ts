@@ -1,4 +1,4 @@
-/** Single decisions. test/explorer/election.test.ts checks what follows from them. */
+/** Single decisions. test/tools/explorer/election.test.ts checks what follows from them. */
 import t from 'tap'
 import { EMPTY_HISTORY, recordPoll } from '../../../../../src/cluster/bootstrap/election/history.ts'
 import type { PollHistory } from '../../../../../src/cluster/bootstrap/election/history.ts'
