@@ -10,6 +10,7 @@ import { fileURLToPath } from 'node:url'
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)))
 const entries = readdirSync(join(root, 'test', 'long'), { withFileTypes: true })
+  .filter(({ name }) => name !== 'support')
 const suites = new Map(entries.map(entry => entry.isDirectory()
   ? [entry.name, `test/long/${entry.name}/*.test.ts`]
   : [entry.name.replace(/\.test\.ts$/, ''), `test/long/${entry.name}`]))

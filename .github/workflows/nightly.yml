@@ -66,7 +66,7 @@ jobs:
           printf 'apiVersion: kind.x-k8s.io/v1alpha4\nkind: Cluster\nnodes:\n- role: control-plane\n' > "$RUNNER_TEMP/kind.yaml"
           if [ ${{ matrix.suite }} = kubernetes-nodes ]; then
             for _ in 1 2 3 4; do echo '- role: worker'; done >> "$RUNNER_TEMP/kind.yaml"
-            echo "KUBERNETES_NODE_SWITCH=$PWD/test/support/kind-node.sh" >> "$GITHUB_ENV"
+            echo "KUBERNETES_NODE_SWITCH=$PWD/test/long/support/kind-node.sh" >> "$GITHUB_ENV"
           fi
           kind create cluster --config "$RUNNER_TEMP/kind.yaml" --kubeconfig "$RUNNER_TEMP/kubeconfig"
           kind load docker-image lockkeeper:nightly

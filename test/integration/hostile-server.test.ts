@@ -36,7 +36,7 @@ async function startProxy (t: Test): Promise<string> {
   }))
 }
 
-/** Returns the outcome of each client in test/support/tls-clients.ts. */
+/** Returns the outcome of each client in test/integration/support/tls-clients.ts. */
 async function runClients (t: Test, ca: string, clusterFields: object = {}): Promise<Record<string, string>> {
   const url = await listen(t, https.createServer(pair, (_request, response) => {
     response.setHeader('content-type', 'application/json').end('{"items": []}')
@@ -48,7 +48,7 @@ async function runClients (t: Test, ca: string, clusterFields: object = {}): Pro
     'contexts': [{ name: 'a', context: { cluster: 'a', user: 'a' } }],
     'current-context': 'a'
   }))
-  const script = ['--import=./test/support/loader.mjs', 'test/support/tls-clients.ts']
+  const script = ['--import=./test/support/loader.mjs', 'test/integration/support/tls-clients.ts']
   const args = [...script, url, await startProxy(t), ca, kubeconfig]
   const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: REPO_ROOT })
   return JSON.parse(stdout) as Record<string, string>

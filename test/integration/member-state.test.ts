@@ -16,7 +16,7 @@ import type { AdmittedMember } from '../../src/member/state/member-file.ts'
 import { temporaryDirectory } from '../support/server.ts'
 import { replaced } from '../unit/member/notices.ts'
 
-const WRITER = join(import.meta.dirname, '..', 'support', 'state-writer.ts')
+const WRITER = join(import.meta.dirname, 'support', 'state-writer.ts')
 const CHANGES_PER_WRITER = 15
 
 const MEMBER: AdmittedMember = {

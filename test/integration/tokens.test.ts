@@ -6,7 +6,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { decodeJoinToken, encodeJoinToken } from '../../src/api/tokens/join-token.ts'
-import { answerPrompt } from '../support/prompt.ts'
+import { answerPrompt } from './support/prompt.ts'
 import { commandLine, createJoinToken, lockkeeper, startServer, temporaryDirectory } from '../support/server.ts'
 
 const PROMPT = 'Join token'

@@ -15,7 +15,7 @@ import { startCluster } from '../support/etcd.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { writeMemberFile } from '../support/member-file.ts'
-import { answerPrompt } from '../support/prompt.ts'
+import { answerPrompt } from './support/prompt.ts'
 import { createRawClient } from '../support/raw-client.ts'
 import {
   asJoiner, commandLine, createBearerToken, createJoinToken, lockkeeper, MEMBERS_PATH, readStatus, startCommand,

@@ -3,7 +3,7 @@
  * kubernetes/release.ts does, on a disposable cluster with:
  * - a control plane node, and four workers without zone labels
  * - a default storage class whose volumes are local to a node
- * - a program in KUBERNETES_NODE_SWITCH that works like test/support/kind-node.sh
+ * - a program in KUBERNETES_NODE_SWITCH that works like test/long/support/kind-node.sh
  */
 import t from 'tap'
 import type { Test } from 'tap'

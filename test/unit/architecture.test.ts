@@ -63,7 +63,7 @@ t.test('src/ has the documented folders, and the layers keep their order', async
 })
 
 t.test('the unit tests mirror the tree', async t => {
-  const mirrored = [...listFolders('src'), 'routes', 'scripts', 'demo', 'tools', 'tools/soak']
+  const mirrored = [...listFolders('src'), 'routes', 'scripts', 'demo', 'shards', 'support', 'tools', 'tools/soak']
   t.same(listFolders('test/unit').filter(folder => !mirrored.includes(folder)), [])
 })
 

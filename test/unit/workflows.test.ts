@@ -27,7 +27,8 @@ function readWorkflow (file: string): { jobs: Record<string, Job>, permissions: 
 
 const { jobs, ...defaults } = readWorkflow('release.yml')
 const allJobs = readdirSync(join(ROOT, '.github/workflows')).flatMap(file => Object.values(readWorkflow(file).jobs))
-const longSuites = readdirSync(join(ROOT, 'test/long')).map(name => name.replace(/\.test\.ts$/, '')).sort()
+const longSuites = readdirSync(join(ROOT, 'test/long')).filter(name => name !== 'support')
+  .map(name => name.replace(/\.test\.ts$/, '')).sort()
 
 const PUBLISH_ACTION = /^actions\/(download-artifact|setup-node|attest-build-provenance)@/
 const PUBLISH_COMMANDS = [

@@ -26,8 +26,8 @@ import { errorMessage } from '../../../src/lib/errors.ts'
 import type { Member } from '../../../src/lib/etcd.ts'
 import { findEtcd } from '../../../src/member/etcd/binary.ts'
 import { Random } from '../../tools/sim/engine.ts'
-import { ClusterPair, UNKNOWN_OUTCOME } from '../../support/differential.ts'
-import type { Host, Outcomes } from '../../support/differential.ts'
+import { ClusterPair, UNKNOWN_OUTCOME } from './differential.ts'
+import type { Host, Outcomes } from './differential.ts'
 
 const SEQUENCE_COUNT = Number(process.env['MODEL_SEQUENCES'] ?? 100)
 const FIRST_SEED = Number(process.env['MODEL_SEED'] ?? 1)

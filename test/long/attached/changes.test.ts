@@ -4,7 +4,7 @@ import { createCa, issueCertificate, MEMBER_PROFILE } from '../../../src/pki/cer
 import { flushTree, readFindings, readMachineStatus, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { newCa, newLeaf } from '../../support/pki-shapes.ts'
-import { followRunbook } from '../../support/runbook.ts'
+import { followRunbook } from '../support/runbook.ts'
 import { until } from '../../support/until.ts'
 import { buildRelease, createToken, install } from '../install/helpers.ts'
 import { boot, runTheirEtcd } from './their-service.ts'

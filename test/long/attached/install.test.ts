@@ -10,7 +10,7 @@ import {
   bootMachines, copyBinaries, countVoters, flushTree, readFindings, readMachineStatus, waitForVoters
 } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
-import { followRunbook } from '../../support/runbook.ts'
+import { followRunbook } from '../support/runbook.ts'
 import { temporaryDirectory } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
 import { buildRelease, createToken, install, installWithFault, snapshotHost } from '../install/helpers.ts'

@@ -2,7 +2,7 @@
 import t from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import { bootMachines, copyBinaries, FIND_ETCD } from '../../support/machines.ts'
-import { followRunbook } from '../../support/runbook.ts'
+import { followRunbook } from '../support/runbook.ts'
 
 const JOURNAL = 'journalctl --sync; journalctl --identifier=lockkeeper-turn --output=cat --quiet'
 

@@ -5,7 +5,7 @@ import {
   bootMachines, copyBinaries, countVoters, FIND_ETCD, readMachineStatus, startFakeK0s, waitForVoters
 } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
-import { readSection } from '../../support/runbook.ts'
+import { readSection } from '../support/runbook.ts'
 import { until } from '../../support/until.ts'
 import type { Trio } from './helpers.ts'
 

@@ -4,7 +4,7 @@ import type { Teardown } from '../../support/etcd.ts'
 import { buildEtcdTools } from '../../support/etcd-releases.ts'
 import { bootMachines, copyBinaries } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
-import { followRunbook } from '../../support/runbook.ts'
+import { followRunbook } from '../support/runbook.ts'
 import { until } from '../../support/until.ts'
 import { createToken } from '../restore/helpers.ts'
 

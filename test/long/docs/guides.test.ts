@@ -11,7 +11,7 @@ import {
   bootMachines, copyBinaries, flushTree, hasFinding, installFakeK0s, readFindings, readMachineStatus, waitForVoters
 } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
-import { followRunbook } from '../../support/runbook.ts'
+import { followRunbook } from '../support/runbook.ts'
 import { until } from '../../support/until.ts'
 import { createToken, transfer } from '../restore/helpers.ts'
 

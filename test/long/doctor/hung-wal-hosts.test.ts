@@ -4,7 +4,7 @@ import { buildExecutable } from '../../support/executable.ts'
 import { bootMachines, copyBinaries, countVoters, readMachineStatus, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
-import { delayWalCommand, HANG_MS, isTracedCommand } from '../../support/wal-delay.ts'
+import { delayWalCommand, HANG_MS, isTracedCommand } from './wal-delay.ts'
 
 const RESTART = 'lockkeeper install member -- --log-level=warn'
 

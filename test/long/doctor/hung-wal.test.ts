@@ -14,12 +14,12 @@ import type { ClusterOptions, TestMember } from '../../support/etcd.ts'
 import { freeUrl } from '../../support/free-url.ts'
 import { describePod } from '../../support/pod.ts'
 import { createRawClient } from '../../support/raw-client.ts'
-import { startReplica } from '../../support/replica.ts'
+import { startReplica } from '../support/replica.ts'
 import {
   createBearerToken, createJoinToken, lockkeeper, MEMBERS_PATH, startServer, startVoter, temporaryDirectory
 } from '../../support/server.ts'
 import { repeatInBackground, until } from '../../support/until.ts'
-import { delayWalCommand, HANG_MS, isTracedCommand } from '../../support/wal-delay.ts'
+import { delayWalCommand, HANG_MS, isTracedCommand } from './wal-delay.ts'
 
 const NAMES_M2 = /m2 \(\w+\) (?:has not confirmed a new write|is stalled|is busy)/
 const WRITER_COUNT = 8

@@ -1,11 +1,11 @@
 /** Reboots three hosts with the playbook while a client writes, and has an installer take turns with a maintenance. */
 import t from 'tap'
 import { pollUntil } from '../../../src/lib/poll.ts'
-import { runPlaybook, writeInventory } from '../../support/ansible.ts'
+import { runPlaybook, writeInventory } from '../support/ansible.ts'
 import { buildExecutable } from '../../support/executable.ts'
 import { bootMachines, FIND_ETCD, readMachineStatus } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
-import { followRunbook } from '../../support/runbook.ts'
+import { followRunbook } from '../support/runbook.ts'
 import { temporaryDirectory } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
 import { copyPrograms, installCluster } from '../power-loss/cluster.ts'

@@ -2,7 +2,6 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Teardown } from '../../support/etcd.ts'
-import { REPO_ROOT } from '../../support/executable.ts'
 import type { Machine } from '../../support/machines.ts'
 import { temporaryDirectory } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
@@ -27,7 +26,7 @@ export async function writeDuring (
   for (const name of ['ca.crt', 'client.crt', 'client.key']) {
     await writeFile(join(directory, name), await first.mustRun(`cat client/${name}`))
   }
-  const writer = [process.execPath, '--import=tsx', join(REPO_ROOT, 'test', 'support', 'steady-writer.ts')]
+  const writer = [process.execPath, '--import=tsx', join(import.meta.dirname, 'steady-writer.ts')]
   const writing = client.exec([...writer, directory, ...hosts.map(({ address }) => address)])
   const listKeys = async (): Promise<string> => first.mustRun(`${ETCDCTL} get --prefix --keys-only /steady/`)
   try {

@@ -13,7 +13,7 @@ import type { Teardown } from '../../support/etcd.ts'
 import { EXECUTABLE, REPO_ROOT } from '../../support/executable.ts'
 import { COMMAND_ENV } from '../../support/machines.ts'
 import { temporaryDirectory } from '../../support/server.ts'
-import { startSshd } from '../../support/sshd.ts'
+import { startSshd } from '../support/sshd.ts'
 import { bootControllers, K0S_BINARY, K0S_VERSION, requireBinary, UNIT_FILE, UNUSED_COMPONENTS } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 

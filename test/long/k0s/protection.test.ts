@@ -5,7 +5,7 @@ import type { ProtectionReason } from '../../../src/api/schemas/schemas.ts'
 import { decodeJoinToken, listServers } from '../../../src/api/tokens/join-token.ts'
 import { buildExecutable } from '../../support/executable.ts'
 import { readMachineStatus } from '../../support/machines.ts'
-import { readSection } from '../../support/runbook.ts'
+import { readSection } from '../support/runbook.ts'
 import {
   bootControllers, createToken, eventually, findCommand, INSTALL_LOCKKEEPER, installK0s, removeGuard, restartK0s,
   startK0s, UNIT_FILE, waitForKubernetes, waitForProtection, waitForReason, waitForRemedy, writeConfig

@@ -1,6 +1,6 @@
 /** Runs the shell blocks of docs/k0s-runbooks.md as they are printed. */
-import { followRunbook } from '../../support/runbook.ts'
-import type { Targets } from '../../support/runbook.ts'
+import { followRunbook } from '../support/runbook.ts'
+import type { Targets } from '../support/runbook.ts'
 import { UNUSED_COMPONENTS } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 

@@ -1,7 +1,7 @@
 /** Recovers k0s with `restore --from-local-data`, also after interruptions, and rejoins the others as it prints. */
 import t from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
-import { readSection } from '../../support/runbook.ts'
+import { readSection } from '../support/runbook.ts'
 import {
   bootControllers, callEtcd, eventually, readVoterIds, runDoctor, startCluster, waitForFinding, waitForKubernetes,
   waitForProtection, waitForRefusal, writeConfig

@@ -4,7 +4,7 @@ import { buildEtcd, buildEtcdTools } from '../../support/etcd-releases.ts'
 import { buildExecutable } from '../../support/executable.ts'
 import { bootMachines, copyBinaries, readMachineStatus } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
-import { followRunbook } from '../../support/runbook.ts'
+import { followRunbook } from '../support/runbook.ts'
 import { until } from '../../support/until.ts'
 import { createToken } from './helpers.ts'
 

@@ -1,7 +1,7 @@
 /** Rotates the CAs with the playbook. The first host of the group has no CA keys. */
 import t from 'tap'
 import { Random } from '../../tools/soak/random.ts'
-import { findLoggedTokens, runPlaybook, writeInventory } from '../../support/ansible.ts'
+import { findLoggedTokens, runPlaybook, writeInventory } from '../support/ansible.ts'
 import { buildExecutable } from '../../support/executable.ts'
 import type { Machine } from '../../support/machines.ts'
 import { temporaryDirectory } from '../../support/server.ts'

@@ -6,7 +6,7 @@ import type { ClusterView, ObservedMember } from '../../../src/admission/rules/t
 import { collectFindings } from '../../../src/api/status/cluster-findings.ts'
 import { findCompetingOperation } from '../../../src/cluster/defrag/rules.ts'
 import { hexId } from '../../../src/lib/etcd.ts'
-import { findLock, setUp } from '../../support/admission.ts'
+import { findLock, setUp } from '../support/admission.ts'
 import { insertLearner, markStarted } from '../../support/fake-cluster.ts'
 import { dead, fakePeerUrl, learner, policy, records, unstarted, view, voter } from '../../support/views.ts'
 

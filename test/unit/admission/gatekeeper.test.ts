@@ -2,7 +2,7 @@
 import t from 'tap'
 import { failureToWait } from '../../../src/admission/failures.ts'
 import { QUEUE_PREFIX } from '../../../src/admission/state/queue.ts'
-import { findLock, listKeys, requireMemberId, setUp, setUpThreeVoters } from '../../support/admission.ts'
+import { findLock, listKeys, requireMemberId, setUp, setUpThreeVoters } from '../support/admission.ts'
 import { markStarted } from '../../support/fake-cluster.ts'
 import { fakePeerUrl, request, voter } from '../../support/views.ts'
 import { flushPromises } from '../../support/virtual-clock.ts'

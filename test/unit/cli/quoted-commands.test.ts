@@ -7,7 +7,7 @@ import { appendDocsCommands } from '../../../src/cli/manual/references.ts'
 import { loadProgram } from '../../../src/cli/program.ts'
 import { flattenCommands } from '../../../src/cli/run.ts'
 import { REPO_ROOT } from '../../support/executable.ts'
-import { listReachable, readDeclarations } from '../../support/messages.ts'
+import { listReachable, readDeclarations } from '../support/messages.ts'
 
 /** Matches a command in backticks, in a <code> element, on a line of its own, in a pipe or after `kubectl exec`. */
 const QUOTED_COMMAND = /(?:`|<code>|\n *|\| |\$\(|-- |\.\/|npx )lockkeeper ([a-z][^`<|&);#\n]*)/g

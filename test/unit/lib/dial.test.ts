@@ -1,6 +1,6 @@
 import t from 'tap'
 import { dial } from '../../../src/lib/dial.ts'
-import { disableDns } from '../../support/no-dns.ts'
+import { disableDns } from '../support/no-dns.ts'
 
 t.test('tells a missing name from a lookup without an answer', async t => {
   for (const failure of ['not-found', 'failed', 'timeout'] as const) {

@@ -7,7 +7,7 @@ import t from 'tap'
 import type { Test } from 'tap'
 import * as durable from '../../../src/lib/durable.ts'
 import { isRoot } from '../../../src/lib/privileges.ts'
-import { interceptFlushes, listFlushes, listTempFiles, listTree } from '../../support/flushes.ts'
+import { interceptFlushes, listFlushes, listTempFiles, listTree } from '../support/flushes.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 
 const OWNER = userInfo()

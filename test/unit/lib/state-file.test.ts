@@ -4,7 +4,7 @@ import { jsonParser, NUMBER } from '../../../src/lib/json.ts'
 import { readJsonFile } from '../../../src/lib/state-file.ts'
 import { MemberDir } from '../../../src/member/state/directory.ts'
 import { readMemberFile, reserveMemberDir } from '../../../src/member/state/member-file.ts'
-import { collectMalformedFiles } from '../../support/malformed-files.ts'
+import { collectMalformedFiles } from '../support/malformed-files.ts'
 
 const parse = jsonParser({ type: 'object', properties: { count: NUMBER }, required: ['count'] })
 

@@ -14,7 +14,7 @@ import { locateCas } from '../../../src/pki/trust/ca-directory.ts'
 import { openCaFiles } from '../../../src/pki/trust/ca-files.ts'
 import { createClusterPki } from '../../../src/pki/trust/pki-dir.ts'
 import { loadServerPki } from '../../../src/pki/trust/server-pki.ts'
-import { listCrashStates, listTree } from '../../support/flushes.ts'
+import { listCrashStates, listTree } from '../support/flushes.ts'
 import { ensurePkiDir } from '../../support/pki-dir.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 

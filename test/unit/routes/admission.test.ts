@@ -3,7 +3,7 @@ import { RECORDS_PREFIX } from '../../../src/admission/state/records.ts'
 import type { JoinHistory } from '../../../src/api/schemas/schemas.ts'
 import { hexId } from '../../../src/lib/etcd.ts'
 import { createTestApp } from '../../support/app.ts'
-import { buildJoinRequest, PAUSE_PATH } from '../../support/requests.ts'
+import { buildJoinRequest, PAUSE_PATH } from '../support/requests.ts'
 
 t.test('an admin can pause and resume admission', async t => {
   const { app, cluster, authorize } = await createTestApp(t)

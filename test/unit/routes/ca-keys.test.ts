@@ -10,7 +10,7 @@ import { createTestApp } from '../../support/app.ts'
 import { K0S_HEADERS } from '../../support/k0s-headers.ts'
 import {
   buildJoinRequest, completeJoin, fakeSecret, PAUSE_PATH, sendJoin, splitToken, WITH_CLUSTER_CA
-} from '../../support/requests.ts'
+} from '../support/requests.ts'
 import { policy, voter } from '../../support/views.ts'
 
 t.test('returns the cluster CA in base64, matching Go\'s encoding', async t => {

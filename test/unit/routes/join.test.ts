@@ -1,7 +1,7 @@
 import t from 'tap'
 import type { JoinResponse, ProblemDetails } from '../../../src/api/schemas/schemas.ts'
 import { createTestApp } from '../../support/app.ts'
-import { fakeSecret, MEMBERS_PATH, splitToken, UNKNOWN_TOKEN } from '../../support/requests.ts'
+import { fakeSecret, MEMBERS_PATH, splitToken, UNKNOWN_TOKEN } from '../support/requests.ts'
 import { fakePeerUrl } from '../../support/views.ts'
 
 const VALID_BODY = JSON.stringify({ node: 'n', peerAddress: fakePeerUrl('n') })

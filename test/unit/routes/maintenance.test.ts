@@ -3,7 +3,7 @@ import { formatMemberToken } from '../../../src/api/tokens/member-secret.ts'
 import { hexId, memberIdFromHex } from '../../../src/lib/etcd.ts'
 import { createTestApp } from '../../support/app.ts'
 import { markStarted } from '../../support/fake-cluster.ts'
-import { fakeSecret, MEMBERS_PATH, sendJoin } from '../../support/requests.ts'
+import { fakeSecret, MEMBERS_PATH, sendJoin } from '../support/requests.ts'
 import { voter } from '../../support/views.ts'
 
 type Method = 'GET' | 'PUT' | 'DELETE'

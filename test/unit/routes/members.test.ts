@@ -5,7 +5,7 @@ import { formatMemberToken } from '../../../src/api/tokens/member-secret.ts'
 import { fail, hexId, memberIdFromHex } from '../../../src/lib/etcd.ts'
 import { createTestApp } from '../../support/app.ts'
 import { markStarted } from '../../support/fake-cluster.ts'
-import { buildJoinRequest, fakeSecret, MEMBERS_PATH, sendJoin } from '../../support/requests.ts'
+import { buildJoinRequest, fakeSecret, MEMBERS_PATH, sendJoin } from '../support/requests.ts'
 import { voter } from '../../support/views.ts'
 
 t.test('reports member and admission status to viewers, but not to controllers', async t => {

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { fail } from '../../../src/lib/etcd.ts'
 import { createTestApp } from '../../support/app.ts'
-import { buildJoinRequest } from '../../support/requests.ts'
+import { buildJoinRequest } from '../support/requests.ts'
 
 t.test('exports cluster and join metrics, and reports an etcd outage', async t => {
   const { app, cluster, authorize } = await createTestApp(t)

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import t from 'tap'
 import { MAX_VIEW_AGE_MS } from '../../../src/admission/view.ts'
 import { createTestApp } from '../../support/app.ts'
-import { PAUSE_PATH } from '../../support/requests.ts'
+import { PAUSE_PATH } from '../support/requests.ts'
 
 t.test('the event stream sends a snapshot, then changes, and ends on shutdown', async t => {
   const { app, authorize } = await createTestApp(t)

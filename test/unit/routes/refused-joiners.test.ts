@@ -4,10 +4,10 @@ import { renderSections } from '../../../src/api/page/sections.ts'
 import { collectFindings } from '../../../src/api/status/cluster-findings.ts'
 import type { Finding } from '../../../src/api/status/findings.ts'
 import { diagnoseCluster } from '../../../src/cli/doctor/cluster.ts'
-import { listKeys } from '../../support/admission.ts'
+import { listKeys } from '../support/admission.ts'
 import { createTestApp } from '../../support/app.ts'
 import type { TestApp } from '../../support/app.ts'
-import { buildJoinRequest, completeJoin, MEMBERS_PATH, sendJoin, UNKNOWN_TOKEN } from '../../support/requests.ts'
+import { buildJoinRequest, completeJoin, MEMBERS_PATH, sendJoin, UNKNOWN_TOKEN } from '../support/requests.ts'
 import { fakePeerUrl, policy, voter } from '../../support/views.ts'
 
 /** The peer URL of the cluster's voter. */

@@ -5,7 +5,7 @@ import { createTestApp } from '../../support/app.ts'
 import { insertLearner } from '../../support/fake-cluster.ts'
 import {
   buildJoinRequest, completeJoin, fakeSecret, MEMBERS_PATH, sendJoin, WITH_CLUSTER_CA
-} from '../../support/requests.ts'
+} from '../support/requests.ts'
 import { fakePeerUrl } from '../../support/views.ts'
 
 t.test('a single-use token admits one member, and retries do not count as uses', async t => {

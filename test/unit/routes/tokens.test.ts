@@ -3,7 +3,7 @@ import type { AdmissionStatus, CreateTokenResponse, TokenList } from '../../../s
 import { decodeJoinToken } from '../../../src/api/tokens/join-token.ts'
 import { memberIdFromHex } from '../../../src/lib/etcd.ts'
 import { createTestApp } from '../../support/app.ts'
-import { sendJoin, splitToken } from '../../support/requests.ts'
+import { sendJoin, splitToken } from '../support/requests.ts'
 
 t.test('an admin can create, list and revoke tokens', async t => {
   const { app, authorize } = await createTestApp(t)

@@ -5,7 +5,7 @@ import type { RestartWait } from '../../../../src/admission/rules/restart.ts'
 import { mustWait } from '../../../../src/admission/rules/types.ts'
 import type { ClusterView } from '../../../../src/admission/rules/types.ts'
 import type { RetryableReason } from '../../../../src/lib/reasons.ts'
-import { setUp } from '../../../support/admission.ts'
+import { setUp } from '../../support/admission.ts'
 import { createFakeCluster } from '../../../support/fake-cluster.ts'
 import { inMaintenance, learner, lockHeldFor, policy, restarting, view, voter } from '../../../support/views.ts'
 

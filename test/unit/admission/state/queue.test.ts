@@ -6,8 +6,8 @@ import { QUEUE_PREFIX } from '../../../../src/admission/state/queue.ts'
 import { reportAdmission } from '../../../../src/api/status/report.ts'
 import { fail } from '../../../../src/lib/etcd.ts'
 import type { RetryableReason } from '../../../../src/lib/reasons.ts'
-import { listKeys, requireMemberId, setUp, setUpThreeVoters } from '../../../support/admission.ts'
-import type { AdmissionFixture } from '../../../support/admission.ts'
+import { listKeys, requireMemberId, setUp, setUpThreeVoters } from '../../support/admission.ts'
+import type { AdmissionFixture } from '../../support/admission.ts'
 import { insertLearner, markStarted } from '../../../support/fake-cluster.ts'
 import {
   dead, fakePeerUrl, lockHeldFor, policy, records, request, unstarted, view, voter

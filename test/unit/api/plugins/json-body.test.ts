@@ -2,7 +2,7 @@ import { Readable } from 'node:stream'
 import type { InjectOptions } from 'fastify'
 import t from 'tap'
 import { createTestApp } from '../../../support/app.ts'
-import { MEMBERS_PATH, sendJoin } from '../../../support/requests.ts'
+import { MEMBERS_PATH, sendJoin } from '../../support/requests.ts'
 
 const PAUSE_PATH = '/v1beta1/admission/pause'
 const CONTENT_TYPES = [undefined, 'application/json', 'application/x-www-form-urlencoded', 'text/plain', ';;;']

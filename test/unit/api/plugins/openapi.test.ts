@@ -12,7 +12,7 @@ import type { TokenRole } from '../../../../src/api/tokens/store.ts'
 import { createTestApp } from '../../../support/app.ts'
 import type { Teardown } from '../../../support/etcd.ts'
 import { WITH_FENCE_ROUTES } from '../../../support/openapi.ts'
-import { buildJoinRequest, MEMBERS_PATH, UNKNOWN_TOKEN, WITH_CLUSTER_CA } from '../../../support/requests.ts'
+import { buildJoinRequest, MEMBERS_PATH, UNKNOWN_TOKEN, WITH_CLUSTER_CA } from '../../support/requests.ts'
 import { fakePeerUrl } from '../../../support/views.ts'
 
 interface Schema {

@@ -2,7 +2,7 @@ import t from 'tap'
 import { Problem } from '../../../../src/api/plugins/problems.ts'
 import { createTestApp } from '../../../support/app.ts'
 import { K0S_HEADERS } from '../../../support/k0s-headers.ts'
-import { MEMBERS_PATH } from '../../../support/requests.ts'
+import { MEMBERS_PATH } from '../../support/requests.ts'
 
 t.test('checks the path, then the method, then the token, as k0s does', async t => {
   const { app } = await createTestApp(t)

@@ -6,7 +6,7 @@ import { fetchFenceReport } from '../../../../src/member/fencing/client.ts'
 import { fenceRoutes } from '../../../../src/member/fencing/plugin.ts'
 import type { FenceRoutesOptions } from '../../../../src/member/fencing/plugin.ts'
 import { createTestApp } from '../../../support/app.ts'
-import { buildJoinRequest, DRY_RUN_PATH, fakeSecret, sendJoin, UNKNOWN_TOKEN } from '../../../support/requests.ts'
+import { buildJoinRequest, DRY_RUN_PATH, fakeSecret, sendJoin, UNKNOWN_TOKEN } from '../../support/requests.ts'
 
 t.test('limits invalid tokens by address without affecting valid tokens', async t => {
   const { app, authorize } = await createTestApp(t)

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { encodeJoinToken } from '../../../../src/api/tokens/join-token.ts'
 import { createTestApp, WORKER_TOKEN } from '../../../support/app.ts'
-import { buildJoinRequest, MEMBERS_PATH, splitToken, UNKNOWN_TOKEN } from '../../../support/requests.ts'
+import { buildJoinRequest, MEMBERS_PATH, splitToken, UNKNOWN_TOKEN } from '../../support/requests.ts'
 
 t.test('logs the token ID but not the secret', async t => {
   const { app, authorize, log } = await createTestApp(t)

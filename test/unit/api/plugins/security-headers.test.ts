@@ -1,6 +1,6 @@
 import t from 'tap'
 import { createTestApp } from '../../../support/app.ts'
-import { buildJoinRequest, WITH_CLUSTER_CA } from '../../../support/requests.ts'
+import { buildJoinRequest, WITH_CLUSTER_CA } from '../../support/requests.ts'
 
 t.test('sets the security headers on pages, API responses and errors', async t => {
   const { app, authorize } = await createTestApp(t, WITH_CLUSTER_CA)

@@ -3,7 +3,7 @@ import { formatMemberToken } from '../../../../src/api/tokens/member-secret.ts'
 import { hexId } from '../../../../src/lib/etcd.ts'
 import { createTestApp } from '../../../support/app.ts'
 import { WITH_FENCE_ROUTES } from '../../../support/openapi.ts'
-import { buildJoinRequest, MEMBERS_PATH, sendJoin } from '../../../support/requests.ts'
+import { buildJoinRequest, MEMBERS_PATH, sendJoin } from '../../support/requests.ts'
 import { voter } from '../../../support/views.ts'
 
 type Paths = Record<string, Record<string, { description?: string }>>

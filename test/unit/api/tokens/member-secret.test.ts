@@ -3,8 +3,8 @@ import type { ClusterView, JoinRecord } from '../../../../src/admission/rules/ty
 import { authenticateMember, formatMemberToken } from '../../../../src/api/tokens/member-secret.ts'
 import { hashSecret } from '../../../../src/api/tokens/token.ts'
 import { hexId } from '../../../../src/lib/etcd.ts'
-import { setUp } from '../../../support/admission.ts'
-import { fakeSecret } from '../../../support/requests.ts'
+import { setUp } from '../../support/admission.ts'
+import { fakeSecret } from '../../support/requests.ts'
 import { view, voter } from '../../../support/views.ts'
 
 t.test('rejects a member only on the evidence of a fresh view', async t => {

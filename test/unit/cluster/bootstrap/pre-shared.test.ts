@@ -12,7 +12,7 @@ import {
 import { createCa, generateLeafKey } from '../../../../src/pki/certificates.ts'
 import { writePair } from '../../../../src/pki/files.ts'
 import { clusterCaFiles, serviceAccountFiles } from '../../../../src/pki/trust/layout.ts'
-import { listCrashStates, listTree } from '../../../support/flushes.ts'
+import { listCrashStates, listTree } from '../../support/flushes.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
 const URL = 'https://etcd.example.com:9443'

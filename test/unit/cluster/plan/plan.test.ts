@@ -4,7 +4,7 @@ import type * as PlanModule from '../../../../src/cluster/plan/plan.ts'
 import { applyStep } from '../../../../src/cluster/plan/transaction.ts'
 import * as durable from '../../../../src/lib/durable.ts'
 import { RefusedError } from '../../../../src/lib/errors.ts'
-import { mockSource } from '../../../support/mock-source.ts'
+import { mockSource } from '../../support/mock-source.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
 t.test('the inputs of a plan are flushed before its restart is approved, except in a dry run', async t => {

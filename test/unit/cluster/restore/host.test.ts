@@ -4,7 +4,7 @@ import type { RestoreHost } from '../../../../src/cluster/restore/host.ts'
 import * as files from '../../../../src/platforms/systemd/steps/files.ts'
 import * as systemd from '../../../../src/platforms/systemd/systemctl.ts'
 import * as wait from '../../../../src/platforms/systemd/wait.ts'
-import { mockSource } from '../../../support/mock-source.ts'
+import { mockSource } from '../../support/mock-source.ts'
 
 t.test('stopping the old member on systemd', async t => {
   const calls: string[] = []

@@ -20,7 +20,7 @@ import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { readMemberFile } from '../../../../src/member/state/member-file.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../../../../src/pki/certificates.ts'
 import { localNames } from '../../../../src/pki/leaf.ts'
-import { listCrashStates, listTree } from '../../../support/flushes.ts'
+import { listCrashStates, listTree } from '../../support/flushes.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { ca, createMember, otherCa, statement, writeData } from '../../member/fixtures.ts'
 

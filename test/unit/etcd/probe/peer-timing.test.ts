@@ -4,7 +4,7 @@ import type { AddressInfo, Server } from 'node:net'
 import t from 'tap'
 import { timePeerPort } from '../../../../src/etcd/probe/peer-timing.ts'
 import type { Teardown } from '../../../support/etcd.ts'
-import { disableDns } from '../../../support/no-dns.ts'
+import { disableDns } from '../../support/no-dns.ts'
 
 /** A privileged port, which no other test can bind. */
 const closedUrl = 'https://127.0.0.1:1'

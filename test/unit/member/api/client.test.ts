@@ -7,7 +7,7 @@ import { describeResponse, parseRetryAfterMs, postDryRun } from '../../../../src
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { freeUrl } from '../../../support/free-url.ts'
 import { startStubServer } from '../../../support/joiner.ts'
-import { mockSource } from '../../../support/mock-source.ts'
+import { mockSource } from '../../support/mock-source.ts'
 
 const PARAMS = { node: 'm2', peerAddress: 'https://m2:2380' }
 const { signal } = new AbortController()

@@ -10,7 +10,7 @@ import { readBundleEndpoints, writeClientBundle } from '../../../../src/member/c
 import { allowsUsage } from '../../../../src/pki/authority.ts'
 import { createCa, reissueCa } from '../../../../src/pki/certificates.ts'
 import { readPair } from '../../../../src/pki/files.ts'
-import { listCrashStates, listTree } from '../../../support/flushes.ts'
+import { listCrashStates, listTree } from '../../support/flushes.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
 const ca = await createCa('etcd-ca')

@@ -12,7 +12,7 @@ import { NEVER } from '../../../../src/member/fencing/rules.ts'
 import { fenceMember } from '../../../../src/member/fencing/stop-member.ts'
 import { syncWithPeers } from '../../../../src/member/join/phases/resume.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
-import { serveReport } from '../../../support/fence-server.ts'
+import { serveReport } from '../../support/fence-server.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { ca, createMember, joinPlatform, member, notice, NOTICE_MS, served } from '../fixtures.ts'
 

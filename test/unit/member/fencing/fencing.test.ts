@@ -23,7 +23,7 @@ import { fenceMember } from '../../../../src/member/fencing/stop-member.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { readHolderUptimeMs } from '../../../../src/member/storage/holder.ts'
 import { createTestApp } from '../../../support/app.ts'
-import { listFlushes } from '../../../support/flushes.ts'
+import { listFlushes } from '../../support/flushes.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { ca, createMember, member, notice, NOTICE_MS, otherCa, signed, statement, writeData } from '../fixtures.ts'
 

@@ -18,7 +18,7 @@ import { isMemberDirReserved, readMemberFile } from '../../../../src/member/stat
 import { createCa, issueCertificate } from '../../../../src/pki/certificates.ts'
 import { caKeyFile, locateMemberCas } from '../../../../src/pki/trust/layout.ts'
 import { storeCas } from '../../../../src/pki/trust/member-store.ts'
-import { interceptFlushes, listCrashStates, listTempFiles } from '../../../support/flushes.ts'
+import { interceptFlushes, listCrashStates, listTempFiles } from '../../support/flushes.ts'
 import { freeUrl } from '../../../support/free-url.ts'
 import { startStubServer } from '../../../support/joiner.ts'
 import type { StubResponse } from '../../../support/joiner.ts'

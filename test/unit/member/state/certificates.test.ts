@@ -9,7 +9,7 @@ import { readPair } from '../../../../src/pki/files.ts'
 import { hasCaKeys, locateMemberCas } from '../../../../src/pki/trust/layout.ts'
 import { storeCas } from '../../../../src/pki/trust/member-store.ts'
 import { createClusterPki } from '../../../../src/pki/trust/pki-dir.ts'
-import { listCrashStates } from '../../../support/flushes.ts'
+import { listCrashStates } from '../../support/flushes.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { loadPki } from '../fixtures.ts'
 

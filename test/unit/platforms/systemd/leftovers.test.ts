@@ -5,7 +5,7 @@ import { applyStep, runTransaction } from '../../../../src/cluster/plan/transact
 import { createRollbackPath, ensureAbsent } from '../../../../src/platforms/systemd/steps/files.ts'
 import { planLeftoverRemoval } from '../../../../src/platforms/systemd/steps/leftovers.ts'
 import type { Teardown } from '../../../support/etcd.ts'
-import { listTree } from '../../../support/flushes.ts'
+import { listTree } from '../../support/flushes.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
 const CONTEXT = { signal: new AbortController().signal, onEvent: () => undefined }

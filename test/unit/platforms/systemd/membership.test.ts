@@ -7,7 +7,7 @@ import { moveDataAside } from '../../../../src/member/storage/data-dir.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { storeCas } from '../../../../src/pki/trust/member-store.ts'
 import { restoreMemberDir, snapshotMemberDir } from '../../../../src/platforms/systemd/steps/membership.ts'
-import { listCrashStates } from '../../../support/flushes.ts'
+import { listCrashStates } from '../../support/flushes.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
 type Files = Record<string, string>

@@ -9,7 +9,7 @@ import * as systemd from '../../../../src/platforms/systemd/systemctl.ts'
 import { adviseAfterFailedLeave } from '../../../../src/platforms/systemd/uninstall.ts'
 import type * as Uninstall from '../../../../src/platforms/systemd/uninstall.ts'
 import * as units from '../../../../src/platforms/systemd/units.ts'
-import { mockSource } from '../../../support/mock-source.ts'
+import { mockSource } from '../../support/mock-source.ts'
 
 const SOURCE_DIR = 'platforms/systemd'
 const PROGRAM = '/usr/local/bin/lockkeeper'

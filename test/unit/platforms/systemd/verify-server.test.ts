@@ -7,7 +7,7 @@ import { describeReadyServer } from '../../../../src/platforms/systemd/steps/ver
 import type * as VerifyServer from '../../../../src/platforms/systemd/steps/verify-server.ts'
 import type { Check } from '../../../../src/platforms/systemd/wait.ts'
 import type { Readiness } from '../../../../src/server/health.ts'
-import { mockSource } from '../../../support/mock-source.ts'
+import { mockSource } from '../../support/mock-source.ts'
 
 const SRC = 'platforms/systemd'
 const READY: Readiness = { ok: true }

@@ -6,7 +6,7 @@ import type { Result } from '../../../../src/lib/result.ts'
 import * as systemd from '../../../../src/platforms/systemd/systemctl.ts'
 import type { ServiceState } from '../../../../src/platforms/systemd/systemctl.ts'
 import type * as Wait from '../../../../src/platforms/systemd/wait.ts'
-import { mockSource } from '../../../support/mock-source.ts'
+import { mockSource } from '../../support/mock-source.ts'
 
 const POLL_MS = 100
 const RUNNING: ServiceState = { status: 'running', invocationId: 'first', pid: 1, needsReload: false }

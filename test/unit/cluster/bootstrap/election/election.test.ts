@@ -21,7 +21,7 @@ import { peerName } from '../../../../../src/config/parse.ts'
 import { LockkeeperError } from '../../../../../src/lib/errors.ts'
 import { findFreePort } from '../../../../../src/member/etcd/free-port.ts'
 import { createCa, issueCertificate } from '../../../../../src/pki/certificates.ts'
-import { collectMalformedFiles } from '../../../../support/malformed-files.ts'
+import { collectMalformedFiles } from '../../../support/malformed-files.ts'
 import { scratchDirectory } from '../../../../support/scratch.ts'
 import { until } from '../../../../support/until.ts'
 

@@ -22,7 +22,7 @@ import { freeUrl } from '../../../../support/free-url.ts'
 import { writeMemberFile } from '../../../../support/member-file.ts'
 import { createRawClient } from '../../../../support/raw-client.ts'
 import { joinPlatform } from '../../fixtures.ts'
-import { collectMalformedFiles } from '../../../../support/malformed-files.ts'
+import { collectMalformedFiles } from '../../../support/malformed-files.ts'
 import { scratchDirectory } from '../../../../support/scratch.ts'
 
 const QUOTA = 'quota-backend-bytes'

@@ -11,7 +11,7 @@ import type { PreflightBlocker } from '../../../../../src/member/join/preflight/
 import { MemberDir } from '../../../../../src/member/state/directory.ts'
 import type { MemberFile } from '../../../../../src/member/state/member-file.ts'
 import { dryRunResponse } from '../../../../support/joiner.ts'
-import { disableDns } from '../../../../support/no-dns.ts'
+import { disableDns } from '../../../support/no-dns.ts'
 
 const memberDir = new MemberDir(tmpdir())
 const MEMBER: MemberFile = { node: 'a', peerUrl: 'https://a:2380', clientUrl: 'https://a:2379', phase: 'intended' }

@@ -2,11 +2,11 @@
 import { once } from 'node:events'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
-import type { FenceReport } from '../../src/member/api/fence-schemas.ts'
-import { writeClusterCache } from '../../src/member/state/cluster-cache.ts'
-import type { MemberDir } from '../../src/member/state/directory.ts'
-import { createCa } from '../../src/pki/certificates.ts'
-import type { Teardown } from './etcd.ts'
+import type { FenceReport } from '../../../src/member/api/fence-schemas.ts'
+import { writeClusterCache } from '../../../src/member/state/cluster-cache.ts'
+import type { MemberDir } from '../../../src/member/state/directory.ts'
+import { createCa } from '../../../src/pki/certificates.ts'
+import type { Teardown } from '../../support/etcd.ts'
 
 const tls = await createCa('peer')
 

@@ -4,9 +4,9 @@
  *
  * Arguments: the server's URL, the URL of an HTTP proxy, a PEM CA, and a kubeconfig for the server.
  */
-import { requestVerified } from '../../src/api/client/http.ts'
-import { connectKubernetes } from '../../src/lib/kubernetes.ts'
-import { fetchFile } from '../../src/member/etcd/fetch-file.ts'
+import { requestVerified } from '../../../src/api/client/http.ts'
+import { connectKubernetes } from '../../../src/lib/kubernetes.ts'
+import { fetchFile } from '../../../src/member/etcd/fetch-file.ts'
 
 const [url = '', proxyUrl = '', ca = '', kubeconfig = ''] = process.argv.slice(2)
 

@@ -2,7 +2,7 @@
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import type { Machine } from './machines.ts'
+import type { Machine } from '../../support/machines.ts'
 
 /** The name of the service. Stopping it also ends its connections. */
 export const SSHD = 'test-sshd'

@@ -1,16 +1,16 @@
 /** Runs the admission service against a fake cluster on a virtual clock. */
-import type { JoinRequestOptions, JoinResult } from '../../src/admission/responses.ts'
-import type { Policy } from '../../src/admission/rules/policy.ts'
-import type { JoinRequest } from '../../src/admission/rules/types.ts'
-import { startAdmission } from '../../src/admission/start.ts'
-import type { AdmissionService } from '../../src/admission/start.ts'
-import { LOCK_KEY } from '../../src/admission/state/join-lock.ts'
-import type { KeyValue, MemberId } from '../../src/lib/etcd.ts'
-import type { Teardown } from './etcd.ts'
-import { createFakeCluster } from './fake-cluster.ts'
-import type { FakeCluster } from './fake-cluster.ts'
-import { policy, request, voter } from './views.ts'
-import { advanceUntilSettled } from './virtual-clock.ts'
+import type { JoinRequestOptions, JoinResult } from '../../../src/admission/responses.ts'
+import type { Policy } from '../../../src/admission/rules/policy.ts'
+import type { JoinRequest } from '../../../src/admission/rules/types.ts'
+import { startAdmission } from '../../../src/admission/start.ts'
+import type { AdmissionService } from '../../../src/admission/start.ts'
+import { LOCK_KEY } from '../../../src/admission/state/join-lock.ts'
+import type { KeyValue, MemberId } from '../../../src/lib/etcd.ts'
+import type { Teardown } from '../../support/etcd.ts'
+import { createFakeCluster } from '../../support/fake-cluster.ts'
+import type { FakeCluster } from '../../support/fake-cluster.ts'
+import { policy, request, voter } from '../../support/views.ts'
+import { advanceUntilSettled } from '../../support/virtual-clock.ts'
 
 /** A call to `gatekeeper.join`. Both fields are undefined while the request is held. */
 export interface JoinCall {

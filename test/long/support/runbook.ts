@@ -1,8 +1,8 @@
 /** Runs the shell blocks of a page in docs/ as they are printed. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { REPO_ROOT } from './executable.ts'
-import type { Machine } from './machines.ts'
+import { REPO_ROOT } from '../../support/executable.ts'
+import type { Machine } from '../../support/machines.ts'
 
 /** The machines for each comment that opens a block, such as `On the survivor`. */
 export type Targets = Readonly<Record<string, ReadonlyArray<Pick<Machine, 'mustRun'>>>>

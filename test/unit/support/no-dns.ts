@@ -1,7 +1,7 @@
 import dns from 'node:dns'
 import { isIP } from 'node:net'
 import type { Test } from 'tap'
-import type { LookupFailure } from '../../src/lib/dial.ts'
+import type { LookupFailure } from '../../../src/lib/dial.ts'
 
 /**
  * Makes every host name but `localhost` unknown to sockets until the test ends. A real name server may take seconds to

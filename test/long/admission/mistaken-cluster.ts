@@ -2,10 +2,10 @@
 import { once } from 'node:events'
 import { createServer, request as sendRequest } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
-import { startMember } from './etcd.ts'
-import type { Teardown, TestMember } from './etcd.ts'
-import { freeUrl } from './free-url.ts'
-import { until } from './until.ts'
+import { startMember } from '../../support/etcd.ts'
+import type { Teardown, TestMember } from '../../support/etcd.ts'
+import { freeUrl } from '../../support/free-url.ts'
+import { until } from '../../support/until.ts'
 
 /** etcd posts a Raft message here while it has no stream to the peer. */
 const PIPELINE_PATH = '/raft'

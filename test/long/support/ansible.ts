@@ -3,8 +3,8 @@ import { execFile } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { EXECUTABLE, REPO_ROOT } from './executable.ts'
-import type { Machine } from './machines.ts'
+import { EXECUTABLE, REPO_ROOT } from '../../support/executable.ts'
+import type { Machine } from '../../support/machines.ts'
 import { startSshd } from './sshd.ts'
 
 /** A join token and a rotation's token are gzipped and base64-encoded. */

@@ -3,10 +3,10 @@ import { cpSync, readdirSync, readlinkSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { join, relative } from 'node:path'
-import { isLockFile } from '../../src/lib/directory-lock.ts'
-import { isTempFile } from '../../src/lib/durable.ts'
-import type { Teardown } from './etcd.ts'
-import { scratchDirectory } from './scratch.ts'
+import { isLockFile } from '../../../src/lib/directory-lock.ts'
+import { isTempFile } from '../../../src/lib/durable.ts'
+import type { Teardown } from '../../support/etcd.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
 
 /**
  * Runs `work`, and awaits `beforeFlush` before each flush of a directory or of anything in it.

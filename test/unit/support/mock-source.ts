@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import type { Test } from 'tap'
 
-const SOURCE_URL = new URL('../../src/', import.meta.url)
+const SOURCE_URL = new URL('../../../src/', import.meta.url)
 /** Static and dynamic imports, and re-exports, except those of types. */
 const IMPORT = /(?:^(?:import|export) (?!type )[\w\s{},*]+ from |^import |\bimport\()'([^']+)'/gm
 

@@ -12,7 +12,7 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import t from 'tap'
 
-const TEST_DIR = join(import.meta.dirname, '..')
+const TEST_DIR = join(import.meta.dirname, '..', '..')
 
 /**
  * Runs one share of the files in test/unit, one file at a time.

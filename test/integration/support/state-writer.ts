@@ -1,7 +1,7 @@
 /** Appends entries to a member's state file, once all writers have started. Arguments: DIR NAME WRITERS COUNT. */
-import { pollUntil } from '../../src/lib/poll.ts'
-import { MemberDir } from '../../src/member/state/directory.ts'
-import { readMemberFile, updateMember } from '../../src/member/state/member-file.ts'
+import { pollUntil } from '../../../src/lib/poll.ts'
+import { MemberDir } from '../../../src/member/state/directory.ts'
+import { readMemberFile, updateMember } from '../../../src/member/state/member-file.ts'
 
 const [path = '', name = '', writers, count] = process.argv.slice(2)
 const memberDir = new MemberDir(path)

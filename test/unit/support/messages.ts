@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import ts from 'typescript'
-import { REPO_ROOT } from './executable.ts'
+import { REPO_ROOT } from '../../support/executable.ts'
 
 /** A function, class or constant at the top level of a file. */
 interface Declaration {

@@ -1,10 +1,10 @@
 /** Fixtures and request helpers for tests that use `createTestApp`. */
 import type { FastifyInstance } from 'fastify'
-import type { JoinRequestBody, JoinResponse } from '../../src/api/schemas/schemas.ts'
-import { memberIdFromHex } from '../../src/lib/etcd.ts'
-import { markStarted } from './fake-cluster.ts'
-import type { FakeCluster } from './fake-cluster.ts'
-import { fakePeerUrl } from './views.ts'
+import type { JoinRequestBody, JoinResponse } from '../../../src/api/schemas/schemas.ts'
+import { memberIdFromHex } from '../../../src/lib/etcd.ts'
+import { markStarted } from '../../support/fake-cluster.ts'
+import type { FakeCluster } from '../../support/fake-cluster.ts'
+import { fakePeerUrl } from '../../support/views.ts'
 
 export const MEMBERS_PATH = '/v1beta1/etcd/members'
 export const DRY_RUN_PATH = `${MEMBERS_PATH}/dry-run`
