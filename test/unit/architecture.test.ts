@@ -16,7 +16,7 @@ function within (folder: string, parts: readonly string[]): string[] {
 const CORE_LAYERS = [
   'src/lib/', ...within('pki', ['', 'trust/']), 'src/admission/', 'src/config/', 'src/etcd/',
   ...within('api', [
-    'tokens/', 'schemas/', 'client/', 'status/', 'status/client-certificates/', 'page/', 'limits/', 'plugins/', 'join/'
+    'tokens/', 'schemas/', 'client/', 'status/', 'status/client-certificates/', 'page/', 'plugins/', 'limits/', 'join/'
   ]),
   'routes/', ...within('server', ['join-api.ts', 'app.ts', '', 'embedded/', 'k0s/', 'core.ts']), 'src/fastify.ts'
 ]

@@ -1,8 +1,8 @@
 import fp from 'fastify-plugin'
-import { limitOpenConnections } from '../limits/connections.ts'
-import { enforceHandshakeBudget } from '../limits/handshake-budget.ts'
-import { rejectPipelining } from '../limits/pipelining.ts'
-import { GRACE_MS } from './draining.ts'
+import { limitOpenConnections } from './connections.ts'
+import { enforceHandshakeBudget } from './handshake-budget.ts'
+import { rejectPipelining } from './pipelining.ts'
+import { GRACE_MS } from '../plugins/draining.ts'
 import { enforceRequestBudget } from './request-budget.ts'
 
 /** Applies the limits that act on sockets, before Fastify sees a request. */

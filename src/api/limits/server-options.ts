@@ -5,9 +5,9 @@ import type { FastifyBaseLogger, FastifyHttpsOptions } from 'fastify'
 import type { CertifiedKey } from '../../pki/certificates.ts'
 import { serverTlsOptions } from '../../pki/tls.ts'
 import { CompactRequest, parseQuery } from './compact-requests.ts'
-import { BODY_LIMIT_BYTES } from './json-body.ts'
-import { sendBadUrl } from './problems.ts'
-import { generateRequestId } from './request-log.ts'
+import { BODY_LIMIT_BYTES } from '../plugins/json-body.ts'
+import { sendBadUrl } from '../plugins/problems.ts'
+import { generateRequestId } from '../plugins/request-log.ts'
 
 /** Prevents a slow client from holding a socket indefinitely. */
 const REQUEST_TIMEOUT_MS = 15_000

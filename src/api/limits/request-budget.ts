@@ -6,7 +6,7 @@
  */
 import type { Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import { formatRawResponse, Problem } from './problems.ts'
+import { formatRawResponse, Problem } from '../plugins/problems.ts'
 
 /** The largest body, and 8 KiB for its headers and framing. */
 export const MAX_REQUEST_BYTES = 24 * 1024
