@@ -1,14 +1,14 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import t from 'tap'
-import { replaceCas } from '../../../../src/member/state/certificates.ts'
-import { MemberDir } from '../../../../src/member/state/directory.ts'
-import { moveDataAside } from '../../../../src/member/storage/data-dir.ts'
-import { createCa } from '../../../../src/pki/certificates.ts'
-import { storeCas } from '../../../../src/pki/trust/member-store.ts'
-import { restoreMemberDir, snapshotMemberDir } from '../../../../src/platforms/systemd/steps/membership.ts'
-import { listCrashStates } from '../../support/flushes.ts'
-import { scratchDirectory } from '../../../support/scratch.ts'
+import { replaceCas } from '../../../../../src/member/state/certificates.ts'
+import { MemberDir } from '../../../../../src/member/state/directory.ts'
+import { moveDataAside } from '../../../../../src/member/storage/data-dir.ts'
+import { createCa } from '../../../../../src/pki/certificates.ts'
+import { storeCas } from '../../../../../src/pki/trust/member-store.ts'
+import { restoreMemberDir, snapshotMemberDir } from '../../../../../src/platforms/systemd/steps/membership.ts'
+import { listCrashStates } from '../../../support/flushes.ts'
+import { scratchDirectory } from '../../../../support/scratch.ts'
 
 type Files = Record<string, string>
 

@@ -12,8 +12,8 @@ import { sealProgress, signEnd } from '../../../../src/member/rotation/secrets.t
 import { beginRotation, updateRotation } from '../../../../src/member/state/rotation-file.ts'
 import { locateMemberCas } from '../../../../src/pki/trust/layout.ts'
 import { createMemoryStore } from '../../../support/memory-store.ts'
-import { CLUSTER_ID, connect, createNode, ETCD_CA, listed } from './helpers.ts'
-import type { TestNode } from './helpers.ts'
+import { CLUSTER_ID, connect, createNode, ETCD_CA, listed } from '../../cluster/rotation/helpers.ts'
+import type { TestNode } from '../../cluster/rotation/helpers.ts'
 
 /** Starts a rotation on two members. */
 async function start (t: Test) {

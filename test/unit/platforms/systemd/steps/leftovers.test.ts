@@ -1,12 +1,12 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t from 'tap'
-import { applyStep, runTransaction } from '../../../../src/cluster/plan/transaction.ts'
-import { createRollbackPath, ensureAbsent } from '../../../../src/platforms/systemd/steps/files.ts'
-import { planLeftoverRemoval } from '../../../../src/platforms/systemd/steps/leftovers.ts'
-import type { Teardown } from '../../../support/etcd.ts'
-import { listTree } from '../../support/flushes.ts'
-import { scratchDirectory } from '../../../support/scratch.ts'
+import { applyStep, runTransaction } from '../../../../../src/cluster/plan/transaction.ts'
+import { createRollbackPath, ensureAbsent } from '../../../../../src/platforms/systemd/steps/files.ts'
+import { planLeftoverRemoval } from '../../../../../src/platforms/systemd/steps/leftovers.ts'
+import type { Teardown } from '../../../../support/etcd.ts'
+import { listTree } from '../../../support/flushes.ts'
+import { scratchDirectory } from '../../../../support/scratch.ts'
 
 const CONTEXT = { signal: new AbortController().signal, onEvent: () => undefined }
 const LEFTOVERS = ['token.lockkeeper-new-0a0a0a0a', createRollbackPath('token'), `${createRollbackPath('k0s')}/start`]

@@ -1,7 +1,7 @@
 import t from 'tap'
-import type { DialResult } from '../../../../src/lib/dial.ts'
-import { assessPeers } from '../../../../src/platforms/systemd/steps/verify-member.ts'
-import type { PeerReachability } from '../../../../src/platforms/systemd/steps/verify-member.ts'
+import type { DialResult } from '../../../../../src/lib/dial.ts'
+import { assessPeers } from '../../../../../src/platforms/systemd/steps/verify-member.ts'
+import type { PeerReachability } from '../../../../../src/platforms/systemd/steps/verify-member.ts'
 
 const CASES: Readonly<Record<string, readonly [Array<DialResult['port']>, PeerReachability]>> = {
   'a sole voter depends on no peer': [[], 'reachable'],

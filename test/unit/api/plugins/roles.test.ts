@@ -1,11 +1,11 @@
 import type { FastifyPluginAsync } from 'fastify'
 import t from 'tap'
-import { formatMemberToken } from '../../../src/api/tokens/member-secret.ts'
-import { hexId } from '../../../src/lib/etcd.ts'
-import { createCa } from '../../../src/pki/certificates.ts'
-import { createTestApp } from '../../support/app.ts'
-import { completeJoin, sendJoin, splitToken } from '../support/requests.ts'
-import { fakePeerUrl } from '../../support/views.ts'
+import { formatMemberToken } from '../../../../src/api/tokens/member-secret.ts'
+import { hexId } from '../../../../src/lib/etcd.ts'
+import { createCa } from '../../../../src/pki/certificates.ts'
+import { createTestApp } from '../../../support/app.ts'
+import { completeJoin, sendJoin, splitToken } from '../../support/requests.ts'
+import { fakePeerUrl } from '../../../support/views.ts'
 
 const UNAUTHORIZED_CALLERS = ['anonymous', 'exhausted', 'revoked', 'expired', 'wrongNode']
 const ALL_CALLERS = ['controller', 'k0s', 'viewer', 'admin', 'member', ...UNAUTHORIZED_CALLERS]

@@ -1,6 +1,6 @@
 import t from 'tap'
-import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
-import { describeSchemeMismatch } from '../../../../src/platforms/systemd/steps/move.ts'
+import { parseExtraFlags } from '../../../../../src/member/etcd/config.ts'
+import { describeSchemeMismatch } from '../../../../../src/platforms/systemd/steps/move.ts'
 
 t.test('finds listen URLs that serve the peer URL with another scheme', async t => {
   const cases: Record<string, [listenUrls: string | undefined, isMismatch: boolean]> = {

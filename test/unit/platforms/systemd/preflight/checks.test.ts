@@ -1,11 +1,11 @@
 import t from 'tap'
-import type { ErrorCode } from '../../../../src/lib/error-codes.ts'
-import { UsageError } from '../../../../src/lib/errors.ts'
-import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
-import { MemberDir } from '../../../../src/member/state/directory.ts'
-import { runChecks } from '../../../../src/platforms/systemd/preflight/checks.ts'
-import { checkAdoptable, checkSameIdentity } from '../../../../src/platforms/systemd/preflight/join.ts'
-import { checkDropIn } from '../../../../src/platforms/systemd/preflight/unit.ts'
+import type { ErrorCode } from '../../../../../src/lib/error-codes.ts'
+import { UsageError } from '../../../../../src/lib/errors.ts'
+import { parseExtraFlags } from '../../../../../src/member/etcd/config.ts'
+import { MemberDir } from '../../../../../src/member/state/directory.ts'
+import { runChecks } from '../../../../../src/platforms/systemd/preflight/checks.ts'
+import { checkAdoptable, checkSameIdentity } from '../../../../../src/platforms/systemd/preflight/join.ts'
+import { checkDropIn } from '../../../../../src/platforms/systemd/preflight/unit.ts'
 
 const check = async (text: string): Promise<void> => checkDropIn('member', { path: 'old.conf', text }, 'lockkeeper')
 

@@ -1,9 +1,9 @@
 import t from 'tap'
-import type { JoinContext } from '../../../../src/member/join/context.ts'
-import { superviseEtcd } from '../../../../src/member/join/phases/supervise.ts'
-import type { PreparedMember, RunningEtcd } from '../../../../src/member/join/runners/runner.ts'
-import { MemberDir } from '../../../../src/member/state/directory.ts'
-import { joinPlatform } from '../fixtures.ts'
+import type { JoinContext } from '../../../../../src/member/join/context.ts'
+import { superviseEtcd } from '../../../../../src/member/join/phases/supervise.ts'
+import type { PreparedMember, RunningEtcd } from '../../../../../src/member/join/runners/runner.ts'
+import { MemberDir } from '../../../../../src/member/state/directory.ts'
+import { joinPlatform } from '../../fixtures.ts'
 
 t.test('the connections to etcd are closed before it is stopped, because it would wait for them', async t => {
   const memberDir = new MemberDir(t.testdir())
