@@ -38,7 +38,7 @@ const EXEMPT = [
   // The message says to which command or program the option belongs.
   '#FORMATTERS', '#HALF_APPLIED_HINT', '#WAITS_BY_FAILURE', '#createRemedies',
   '#locateCas', '#parseExtraFlags', '#readYaml', '#requireGuardable', '#simplifyMessage', '#throwIfRefused',
-  'bootstrap/messages.ts#explain', 'systemd/server.ts#summarize', 'install-refusals.ts#SUMMARIES',
+  'bootstrap/messages.ts#explain', 'server/readiness.ts#summarize', 'install-refusals.ts#SUMMARIES',
   'refusals.ts#explainRefusal',
   // Only a command that has the option gets there.
   '#checkPeerCertificate', '#inspectEmptyMemberDir', '#readK0sConfig', 'config/options.ts', 'fencing/stop.ts',

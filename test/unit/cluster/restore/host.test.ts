@@ -15,7 +15,7 @@ t.test('stopping the old member on systemd', async t => {
       // The step would remove this machine's token.
       'platforms/systemd/steps/files.ts':
         { ...files, ensureAbsent: async (path: string) => [applyStep(`remove ${path}`, async () => undefined)] },
-      'platforms/systemd/server.ts': { checkMemberServer: fail },
+      'platforms/systemd/server/member.ts': { checkMemberServer: fail },
       'platforms/systemd/steps/data-dir.ts':
         { resolveDataDir: async () => '', ensureDataDir: fail, ensurePrivate: fail, requireSafeFromPurge: fail },
       'cluster/plan/wait.ts': { waitUntil: async () => undefined },
