@@ -1,6 +1,7 @@
 /** Error reporting for all commands. */
 import { existsSync } from 'node:fs'
 import { errorParts, EXIT, hasErrorCode, listCauses, LockkeeperError } from '../lib/errors.ts'
+import type { KnownErrorCode } from '../lib/errors.ts'
 import type { Message } from '../lib/message.ts'
 import { droppedUser, isRoot } from '../lib/privileges.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
@@ -17,7 +18,7 @@ export function describeError (error: unknown): { readonly message: Message, rea
 /** Suggests a fix if `error`, or any of its causes, is due to a full disk, a read-only disk or file permissions. */
 export function fileErrorRemediation (error: unknown, dataDir: string, asRoot = isRoot()): string | undefined {
   const chain = listCauses(error)
-  const findByCode = (...codes: readonly string[]): NodeJS.ErrnoException | undefined =>
+  const findByCode = (...codes: readonly KnownErrorCode[]): NodeJS.ErrnoException | undefined =>
     chain.find(cause => hasErrorCode(cause, ...codes))
 
   // These errors wrap EACCES, but their message already has a more specific remediation.

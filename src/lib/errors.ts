@@ -79,16 +79,19 @@ export function listCauses (error: unknown): Error[] {
   return error instanceof Error ? [error, ...listCauses(error.cause)] : []
 }
 
+/** One of our codes, or one of the operating system's or the resolver's. */
+export type KnownErrorCode = ErrorCode | keyof typeof constants.errno | 'ENOTFOUND' | 'EAI_AGAIN'
+
 /** Reports whether `error` has one of the given codes, such as `ENOENT`. */
-export function hasErrorCode (error: unknown, ...codes: readonly string[]): boolean {
+export function hasErrorCode (error: unknown, ...codes: readonly KnownErrorCode[]): boolean {
   if (!(error instanceof Error)) return false
   // Node has no name for an exceeded disk quota, and reports "Unknown system error -122".
   if ('errno' in error && error.errno === -constants.errno.EDQUOT) return codes.includes('EDQUOT')
-  return 'code' in error && typeof error.code === 'string' && codes.includes(error.code)
+  return 'code' in error && codes.some(code => code === error.code)
 }
 
 /** Returns a rejection handler that turns errors with these codes into undefined, and rethrows every other. */
-export function ignoreCodes (...codes: readonly string[]): (error: unknown) => undefined {
+export function ignoreCodes (...codes: readonly KnownErrorCode[]): (error: unknown) => undefined {
   return error => {
     if (!hasErrorCode(error, ...codes)) throw error
   }

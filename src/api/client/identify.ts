@@ -16,7 +16,7 @@ const TIMEOUT_MS = 2_000
 const NETWORK_ERRORS = [
   'EACCES', 'EADDRNOTAVAIL', 'EAI_AGAIN', 'ECONNREFUSED', 'ECONNRESET', 'EHOSTUNREACH', 'ENETUNREACH', 'ENOTFOUND',
   'EPERM', 'EPIPE', 'ETIMEDOUT'
-]
+] as const
 
 export type Responder = 'lockkeeper' | 'k0s' | 'other'
 

@@ -32,7 +32,7 @@ const STDOUT = '-'
 const SELF_EXPLAINING_CODES = [
   'EtcdUnreachable', 'EndpointsDisagree', 'SnapshotFailed', 'InsufficientDiskSpace', 'VerificationFailed',
   'DataDiverged', 'DataCorrupt', 'FileModeIgnored'
-]
+] as const
 /** The subcommands of similar tools. An operator who types one expects no file of that name, with the CA keys. */
 const GUESSED_COMMANDS = ['ls', 'show', 'status', 'info', 'check', 'create', 'save', 'restore', 'delete', 'prune']
 
