@@ -44,6 +44,9 @@ export function commandLine (args: readonly string[], nodeOptions = ''): string[
 /** Only a hung command reaches this timeout. */
 const COMMAND_TIMEOUT_MS = 90_000
 
+/** Does not exist. It replaces the default state directory, which has a node once `npm start` has run here. */
+const NO_STATE_DIR = join(tmpdir(), `lockkeeper-no-state-${process.pid}`)
+
 export const MEMBERS_PATH = '/v1beta1/etcd/members'
 
 /** The output of `lockkeeper status --json`. */
@@ -66,7 +69,8 @@ export interface CommandResult {
 /** Runs a `lockkeeper` command to completion. A nonzero exit code is returned, not thrown. */
 export async function lockkeeper (...args: readonly string[]): Promise<CommandResult> {
   const [file = '', ...rest] = commandLine(args)
-  const { code, stdout, stderr } = await promisify(execFile)(file, rest, { timeout: COMMAND_TIMEOUT_MS })
+  const env = { LOCKKEEPER_DATA_DIR: NO_STATE_DIR, ...process.env }
+  const { code, stdout, stderr } = await promisify(execFile)(file, rest, { env, timeout: COMMAND_TIMEOUT_MS })
     .then(output => ({ ...output, code: 0 }), (error: unknown) => error as CommandResult)
   return { code, stdout: unwrapMessages(stdout), stderr: unwrapMessages(stderr) }
 }
