@@ -1,7 +1,7 @@
 import t from 'tap'
-import { createCsr } from '../../src/pki/certificates.ts'
-import { createTestApp } from '../support/app.ts'
-import { sendJoin } from './support/requests.ts'
+import { createCsr } from '../../../src/pki/certificates.ts'
+import { createTestApp } from '../../support/app.ts'
+import { sendJoin } from './requests.ts'
 
 t.test('virtual time stands still while a test waits for real I/O', async t => {
   const { app, cluster, authorize } = await createTestApp(t)
