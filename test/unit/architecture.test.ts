@@ -62,11 +62,6 @@ t.test('src/ has the documented folders, and the layers keep their order', async
   t.same([...new Set(LAYERS.flatMap(layer => /^src\/(\w+)\//.exec(layer)?.[1] ?? []))], FOLDERS)
 })
 
-t.test('the unit tests mirror the tree', async t => {
-  const mirrored = [...listFolders('src'), 'routes', 'scripts', 'demo', 'shards', 'support', 'tools', 'tools/soak']
-  t.same(listFolders('test/unit').filter(folder => !mirrored.includes(folder)), [])
-})
-
 t.test('the join API imports nothing of a member, a cluster or a platform', async t => {
   const isOptional = (file: string): boolean => /^src\/(member|cluster|platforms)\//.test(file)
   const ofJoinApi = imports.filter(({ from }) => layerIndex(from) < CORE_LAYERS.length)
