@@ -20,7 +20,7 @@ const UNIT_DIR = 'test/unit'
 const UNIT_TESTS = [
   /^admission\/(?:rules\/.*|cleanup|host-proof|state\/queue)\.test\.ts$/,
   /^(?!tools\/).*rules\.test\.ts$/,
-  /^k0s\/identity\.test\.ts$/,
+  /^server\/k0s\/identity\.test\.ts$/,
   /^member\/(?:certificates\/ca-renewal|etcd\/consistency|fencing\/evidence|join\/decide)\.test\.ts$/
 ]
 /** These tests wait for real I/O or timers. The others use virtual time. */
