@@ -6,7 +6,7 @@
  * SOAK_SEED is the first seed. Further seeds start until SOAK_MINUTES have passed. SOAK_PLAN=slow selects a short plan
  * with only the slow faults, and SOAK_EXECUTABLE another build to test.
  *
- * It checks these promises, and ends with the audit of test/tools/audit/. A check that a fault prevents prints UNCHECKED.
+ * It checks these promises, and ends with test/tools/audit/. A check that a fault prevents prints UNCHECKED.
  * - Each key's history is linearizable, per cluster ID, and no revision goes back.
  * - No cluster that has served undisturbed for over a minute stops permanently, except by `fence` or `restore --force`.
  * - A cluster that has served since the last `restore` or `fence` serves after every round, if a majority has its data.

@@ -1,6 +1,6 @@
 /**
- * The harness for differential tests of the etcd model (test/tools/sim/etcd.ts). Virtual time follows the wall clock, so the
- * model and a real cluster receive each operation at the same moment.
+ * The harness for differential tests of the etcd model (test/tools/sim/etcd.ts). Virtual time follows the wall
+ * clock, so the model and a real cluster receive each operation at the same moment.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'

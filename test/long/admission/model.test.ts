@@ -1,6 +1,6 @@
 /**
- * Differential test of the simulation's etcd model (test/tools/sim/etcd.ts). It applies random sequences of membership calls,
- * starts, kills and disk wipes to both the model and a real cluster.
+ * Differential test of the simulation's etcd model (test/tools/sim/etcd.ts). It applies random sequences of
+ * membership calls, starts, kills and disk wipes to both the model and a real cluster.
  *
  * The test compares the outcome of every call. Once a step has finished, it also compares each host's state: whether
  * etcd is running (or why it exited), its leader, its connected peers and its member list.

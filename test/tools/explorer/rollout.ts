@@ -3,7 +3,9 @@
  * `podManagementPolicy: Parallel` (`updateStatefulSet` in Kubernetes 1.34). A grace period never ends in the model.
  */
 import { quorum } from '../../../src/admission/rules/quorum.ts'
-import { decideStop, MAX_WITHOUT_QUORUM_MS, selectPodsToReplace } from '../../../src/platforms/kubernetes/rollout-rules.ts'
+import {
+  decideStop, MAX_WITHOUT_QUORUM_MS, selectPodsToReplace
+} from '../../../src/platforms/kubernetes/rollout-rules.ts'
 import type { PodState, Rollout } from '../../../src/platforms/kubernetes/rollout-rules.ts'
 import { describePod } from '../../support/pod.ts'
 

@@ -62,7 +62,7 @@ export async function buildSimulation (name: string, mutations: readonly Mutatio
 export function applyMutation (source: string, { file, from, to }: Mutation): string {
   const matches = source.split(from).length - 1
   if (matches !== 1) {
-    throw new Error(`cannot mutate ${file}: found ${matches} matches for ${String(from)}. Update test/tools/sim/bugs.ts`)
+    throw new Error(`cannot mutate ${file}: ${matches} matches for ${String(from)}. Update test/tools/sim/bugs.ts`)
   }
   return source.replace(from, () => to)
 }

@@ -5,7 +5,9 @@
 import type { IRequestOp, ITxnRequest } from 'etcd3'
 import type { JoinResult } from '../../../src/admission/responses.ts'
 import type { Policy } from '../../../src/admission/rules/policy.ts'
-import type { JoinRecord, LockValue, Maintenance, QueueEntry, RefusalReason } from '../../../src/admission/rules/types.ts'
+import type {
+  JoinRecord, LockValue, Maintenance, QueueEntry, RefusalReason
+} from '../../../src/admission/rules/types.ts'
 import { LOCK_KEY } from '../../../src/admission/state/join-lock.ts'
 import { PAUSE_KEY } from '../../../src/admission/state/pause.ts'
 import { QUEUE_PREFIX } from '../../../src/admission/state/queue.ts'

@@ -110,7 +110,9 @@ interface ExpectedChanges {
  * Plans the service of a server that runs as root, beside an etcd that Lockkeeper does not manage.
  * @throws LockkeeperError if a preflight check fails
  */
-export async function planAttachedService (request: ServerRequest, expected: ExpectedChanges = {}): Promise<AttachedService> {
+export async function planAttachedService (
+  request: ServerRequest, expected: ExpectedChanges = {}
+): Promise<AttachedService> {
   const { flags } = request
   const dataDir = await resolveDataDir('server', request.dataDir, 'root')
   const program = await planProgram('root', request.binDir)

@@ -72,7 +72,9 @@ async function removeEntries (directory: string): Promise<void> {
 }
 
 /** Lists what the service needs and the installer does not write, for {@link Plan.inputs}. */
-export function listInputs ({ flags, dataDir = SERVICES.server.dataDir }: ServerRequest, program: ProgramPlan): string[] {
+export function listInputs (
+  { flags, dataDir = SERVICES.server.dataDir }: ServerRequest, program: ProgramPlan
+): string[] {
   return [dataDir, ...listFileOptions(flags), ...program.inputs]
 }
 
