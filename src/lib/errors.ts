@@ -79,8 +79,8 @@ export function listCauses (error: unknown): Error[] {
   return error instanceof Error ? [error, ...listCauses(error.cause)] : []
 }
 
-/** One of our codes, or one of the operating system's or the resolver's. */
-export type KnownErrorCode = ErrorCode | keyof typeof constants.errno | 'ENOTFOUND' | 'EAI_AGAIN'
+/** One of our codes, the operating system's, the resolver's or Node's. */
+export type KnownErrorCode = ErrorCode | keyof typeof constants.errno | 'ENOTFOUND' | 'EAI_AGAIN' | `ERR_${string}`
 
 /** Reports whether `error` has one of the given codes, such as `ENOENT`. */
 export function hasErrorCode (error: unknown, ...codes: readonly KnownErrorCode[]): boolean {
