@@ -171,7 +171,8 @@ t.test('the browser\'s clock and its sleep do not make old data look current', a
   // A computer that sleeps stops its timers and its monotonic clock. When it wakes, it reads old heartbeats.
   network.freeze()
   await sleep(1_000)
-  await network.refuse()
+  // Refusing connections would not keep the page from opening a new stream on an idle one.
+  await page.route('**/page', async route => route.abort())
   await page.evaluate(`skewMs += ${2 * HOUR_MS}; document.dispatchEvent(new Event('visibilitychange'))`)
   t.match(await readPage(page), { state: 'stale', text: /Last known state, 2 h ago/ }, 'at once after waking')
   await page.evaluate('states = new Set(); ' +
@@ -181,7 +182,7 @@ t.test('the browser\'s clock and its sleep do not make old data look current', a
   await delivered
   await sleep(1_000)
   t.same(await page.evaluate('[...states]'), ['stale'], 'buffered heartbeats are ignored')
-  await network.accept()
+  await page.unrouteAll()
   await waitForPage(page, LIVE_JOIN)
 
   const titleWhenFrozen = await page.evaluate('document.dispatchEvent(new Event("freeze")); document.title')
