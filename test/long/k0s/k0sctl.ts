@@ -112,6 +112,7 @@ async function buildConfig (hosts: readonly Controller[], keyPath: string, chang
 
 /** Borrows the network namespace of a controller, which outlasts its power cuts. */
 async function execK0sctl ({ namespace }: Controller, directory: string, args: string): Promise<K0sctlResult> {
+  // A reinstalled host has a new host key at the same address.
   const env = { ...COMMAND_ENV, HOME: directory, SSH_KNOWN_HOSTS: '/dev/null', DISABLE_UPGRADE_CHECK: 'true' }
   const command = ['netns', 'exec', namespace, K0SCTL_BINARY, ...args.split(' ')]
   const { code = 0, stdout, stderr } = await promisify(execFile)('ip', command, { env, cwd: directory })

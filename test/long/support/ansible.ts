@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { EXECUTABLE, REPO_ROOT } from '../../support/executable.ts'
 import type { Machine } from '../../support/machines.ts'
-import { startSshd } from './sshd.ts'
+import { startSshd, SUDO_USER } from './sshd.ts'
 
 /** A join token and a rotation's token are gzipped and base64-encoded. */
 const TOKEN_PATTERN = /H4sI[\w+/]{40}/
@@ -22,9 +22,10 @@ export interface Inventory {
 export async function writeInventory (directory: string, machines: readonly Machine[]): Promise<Inventory> {
   const lines = [
     '[etcd]', ...machines.map(({ name, address }) => `${name} ansible_host=${address}`),
-    '[etcd:vars]', 'ansible_user=root', `ansible_private_key_file=${await startSshd(directory, machines)}`,
+    '[etcd:vars]', `ansible_user=${SUDO_USER}`, `ansible_private_key_file=${await startSshd(directory, machines)}`,
+    // Every run has new host keys at the same addresses.
     'ansible_host_key_checking=false', 'ansible_ssh_common_args=-oUserKnownHostsFile=/dev/null',
-    'ansible_python_interpreter=/usr/bin/python3', `lockkeeper_executable=${EXECUTABLE}`
+    `lockkeeper_executable=${EXECUTABLE}`
   ]
   await writeFile(join(directory, 'hosts'), `${lines.join('\n')}\n`)
   return { directory, namespace: machines[0]!.namespace }
