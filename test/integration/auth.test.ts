@@ -15,7 +15,7 @@ t.test('authentication is never enabled without reporting that it was disabled',
   const ca = await createCa('etcd-ca')
   await writePublic(tls.ca, ca.cert)
   await writePair(tls, await issueCertificate(ca, { ...MEMBER_PROFILE, names: ['127.0.0.1', 'localhost'] }))
-  const member = await startMember(t, { name: 'm1', tls, extraArgs: ['--bcrypt-cost=4'] })
+  const member = await startMember(t, { name: 'm1', tls })
   await member.ready()
   async function apply (password: string): Promise<object> {
     let wasDisabled = false
@@ -36,7 +36,7 @@ t.test('a client that has its password before authentication is enabled logs in 
   const ca = await createCa('etcd-ca')
   await writePublic(tls.ca, ca.cert)
   await writePair(tls, await issueCertificate(ca, { ...MEMBER_PROFILE, names: ['127.0.0.1', 'localhost'] }))
-  const member = await startMember(t, { name: 'm1', tls, extraArgs: ['--bcrypt-cost=4'] })
+  const member = await startMember(t, { name: 'm1', tls })
   await member.ready()
   async function connect (subject: { commonName: string } | { organization: string }, login = {}): Promise<Endpoint> {
     const { cert, key } = await issueCertificate(ca, { ...subject, names: ['client'], usages: ['client'] })

@@ -242,6 +242,7 @@ t.test('the scrape configuration in docs/metrics.md works, and every dashboard q
     .replace('rule_files:', `${etcdJob}rule_files:`)
     .replace('ca.crt', caFile)
     .replace('alerts.yml', ALERTS_FILE)
+  // The default of one minute would only make the test wait. The rules have their own tests, on simulated time.
   await writeFile(join(directory, 'prometheus.yml'), `global: { scrape_interval: 1s }\n${config}`)
   const prometheus = spawn('prometheus', [
     `--config.file=${join(directory, 'prometheus.yml')}`,

@@ -258,6 +258,7 @@ export class ChartRelease extends Release {
   async apply ({ replicas = 3, image = IMAGE, snapshotCount = 10_000 }: ApplyOptions = {}): Promise<void> {
     const { repository, tag } = splitImage(image)
     const values = {
+      // A test changes snapshot-count to cause a rollout. It starts at the default of etcd 3.6.
       'fullnameOverride': 'etcd', replicas, 'etcdFlags.snapshot-count': snapshotCount, 'image.repository': repository,
       // Several releases share a small node.
       'resources.requests.cpu': '10m', ...this.values
