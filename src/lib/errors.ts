@@ -80,7 +80,8 @@ export function listCauses (error: unknown): Error[] {
 }
 
 /** One of our codes, the operating system's, the resolver's or Node's. */
-export type KnownErrorCode = ErrorCode | keyof typeof constants.errno | 'ENOTFOUND' | 'EAI_AGAIN' | `ERR_${string}`
+export type KnownErrorCode =
+  | ErrorCode | keyof typeof constants.errno | 'ENOTFOUND' | 'EAI_AGAIN' | 'ERR_MODULE_NOT_FOUND' | 'MODULE_NOT_FOUND'
 
 /** Reports whether `error` has one of the given codes, such as `ENOENT`. */
 export function hasErrorCode (error: unknown, ...codes: readonly KnownErrorCode[]): boolean {
