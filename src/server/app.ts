@@ -3,7 +3,6 @@ import fastify from 'fastify'
 import type { FastifyBaseLogger, FastifyInstance, FastifyPluginAsync } from 'fastify'
 import caRoutes from '../../routes/ca.ts'
 import docsRoutes from '../../routes/docs.ts'
-import maintenanceRoutes from '../../routes/maintenance.ts'
 import metricsRoutes from '../../routes/metrics.ts'
 import pageRoutes from '../../routes/page.ts'
 import pauseRoutes from '../../routes/pause.ts'
@@ -21,7 +20,7 @@ import type { Clock } from '../lib/clock.ts'
 import joinApi from './join-api.ts'
 import type { JoinApiOptions } from './join-api.ts'
 
-const ROUTES = [caRoutes, pauseRoutes, maintenanceRoutes, metricsRoutes, pageRoutes, tokenRoutes, docsRoutes]
+const ROUTES = [caRoutes, pauseRoutes, metricsRoutes, pageRoutes, tokenRoutes, docsRoutes]
 
 export interface AppOptions extends Omit<JoinApiOptions, 'services'> {
   readonly logger: FastifyBaseLogger

@@ -4,6 +4,7 @@ import admissionRoutes from '../../routes/admission.ts'
 import certificateRoutes from '../../routes/certificates.ts'
 import healthRoutes from '../../routes/health.ts'
 import joinRoutes from '../../routes/join.ts'
+import maintenanceRoutes from '../../routes/maintenance.ts'
 import memberRoutes from '../../routes/members.ts'
 import auth from '../api/plugins/auth.ts'
 import draining from '../api/plugins/draining.ts'
@@ -22,7 +23,7 @@ import unknownInput from '../api/plugins/unknown-input.ts'
 
 /** Hooks run in this order. */
 const PLUGINS = [draining, securityHeaders, problems, auth, rateLimit, roles, jsonBody, schemas, unknownInput]
-const ROUTES = [joinRoutes, memberRoutes, certificateRoutes, admissionRoutes, healthRoutes]
+const ROUTES = [joinRoutes, memberRoutes, maintenanceRoutes, certificateRoutes, admissionRoutes, healthRoutes]
 
 export interface JoinApiOptions extends HoldOptions, SourceAddressOptions {
   readonly services: Services

@@ -20,8 +20,14 @@ interface Faults {
   authenticated?: (request: FastifyRequest) => void
 }
 
+interface SetUpOptions {
+  readonly usesTokens?: boolean
+  /** The server's user in etcd. */
+  readonly login?: { readonly username: string, readonly password: string }
+}
+
 /** Starts a cluster and the plugin. `faults.before` and `faults.after` stand in for a proxy. */
-export async function setUp (t: Test, { usesTokens = false } = {}) {
+export async function setUp (t: Test, { usesTokens = false, login }: SetUpOptions = {}) {
   const cluster = await startTlsCluster(t)
   const { api, tls, endpoints, pkiDir, raw } = cluster
   const app = fastify({ https: { cert: readFileSync(api.cert), key: readFileSync(api.key) } })
@@ -37,7 +43,7 @@ export async function setUp (t: Test, { usesTokens = false } = {}) {
   }
   await app.register(joinApi, {
     prefix: '/etcd',
-    etcd: { endpoints, ca: readFileSync(tls.ca), cert: readFileSync(tls.cert, 'utf8'), key: tls.key },
+    etcd: { endpoints, ca: readFileSync(tls.ca), cert: readFileSync(tls.cert, 'utf8'), key: tls.key, ...login },
     pkiDir,
     authenticate: usesTokens ? undefined : authenticate
   })

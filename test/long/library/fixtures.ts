@@ -22,5 +22,5 @@ export async function startTlsCluster (t: Teardown) {
   const { first, endpoints } = await startCluster(t, { tls })
   const flags = [`--etcd-endpoints=${first.clientUrl}`, `--etcd-ca=${tls.ca}`, `--etcd-cert=${tls.cert}`,
     `--etcd-key=${tls.key}`, `--data-dir=${await temporaryDirectory(t)}`]
-  return { pkiDir, tls, api, endpoints, flags, raw: createRawClient(t, first.clientUrl, tls) }
+  return { pkiDir, etcdCa, tls, api, endpoints, flags, raw: createRawClient(t, first.clientUrl, tls) }
 }

@@ -6,6 +6,7 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { requestMembership, runMember } from '../../../src/client.ts'
 import type { RunMemberOptions, RunningMember } from '../../../src/client.ts'
+import { enableAuth } from '../../../src/cluster/bootstrap/auth.ts'
 import { MemberDir } from '../../../src/member/state/directory.ts'
 import { requestSync } from '../../../src/member/sync/schedule.ts'
 import { readConnection } from '../../../src/platforms/library/connection.ts'
@@ -160,6 +161,22 @@ await t.test('two members take turns, also across a restart', async t => {
   await t.resolves(waiting)
   await t.resolves(restarted.endMaintenance(), 'a member without a turn has nothing to end')
   await t.rejects(restarted.beginMaintenance({ timeoutMs: 1_000 }), { code: 'MaintenanceInProgress' })
+})
+
+await t.test('a member without a login to etcd takes its turn through the server', async t => {
+  const login = { username: 'root', password: 'only-for-the-server' }
+  const { describe, endpoints, etcdCa, faults } = await setUp(t, { login })
+  const first = await run(t, await describe('a'))
+  const second = await run(t, await describe('b'))
+  t.match(await enableAuth(endpoints[0]!, etcdCa, login.password), { ok: true })
+  const methods = new Set<string>()
+  faults.before = ({ method, url }) => { if (url.endsWith('/maintenance')) methods.add(method) }
+
+  await first.beginMaintenance()
+  await t.rejects(second.beginMaintenance({ timeoutMs: 1_000 }), { code: 'MaintenanceInProgress' })
+  await first.endMaintenance()
+  await t.resolves(second.beginMaintenance())
+  t.same([...methods], ['PUT', 'DELETE'])
 })
 
 await t.test('a member that cannot leave goes on running, and `lockkeeper join` can take it over', async t => {
