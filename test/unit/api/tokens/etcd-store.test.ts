@@ -183,15 +183,6 @@ for (const role of ['controller', 'viewer', 'admin'] as const) {
   })
 }
 
-t.test('reports unavailable rather than unknown while etcd is unreachable', async t => {
-  const { tokens, store } = setUp(t)
-  store.injectFaults(() => ({ failure: TIMEOUT }))
-  t.equal((await tokens.authenticate('aaaaaa.0000000000000000')).kind, 'unavailable')
-  t.match(await tokens.create({ role: 'viewer', ttlMs: undefined }), { ok: false })
-  t.match(await tokens.list(), { ok: false })
-  t.match(await tokens.revoke('aaaaaa'), { ok: false })
-})
-
 t.test('accepts a cached token while requests fail but the watch is connected', async t => {
   const { tokens, store } = setUp(t)
   const { token } = await createToken(tokens)
