@@ -45,10 +45,6 @@ t.test('omits a private key found in the CA file', async t => {
   t.same(decodeJoinToken(encodeJoinToken({ ...TOKEN, ca })), { ok: true, token: TOKEN })
 })
 
-t.test('round-trips a token', async t => {
-  t.same(decodeJoinToken(encodeJoinToken(TOKEN)), { ok: true, token: TOKEN })
-})
-
 t.test('decodes a token created by k0s', async t => {
   t.same(decodeJoinToken(pack(k0sYaml())), { ok: true, token: TOKEN })
 })
