@@ -20,14 +20,6 @@ t.test('formats flags as ETCD_* variables with minimal quoting, and disables pro
   ].join('\n'))
 })
 
-t.test('a shell that sources the file reads values literally', async t => {
-  const hostileValue = '$(echo ran) `echo ran` "; echo ran; " \\" \\\\ $HOME \'#\n ~ \u00e9 \\'
-  const file = join(scratchDirectory(t), 'etcd.env')
-  await writeEnvFile(file, 'etcd', new Map([['name', hostileValue]]))
-  const { stdout } = spawnSync('sh', ['-c', '. "$0" && printf %s "$ETCD_NAME"', file], { encoding: 'utf8' })
-  t.equal(stdout, hostileValue)
-})
-
 t.test('reads back the flags that it wrote', async t => {
   const file = join(scratchDirectory(t), 'etcd.env')
   t.equal(await readEnvFile(file), undefined)
@@ -52,6 +44,10 @@ function sourceInShell (files: readonly string[]): Array<Map<string, string>> {
 const SYNTAX = [...'\n\r\u0085\u2028\u2029\t "\'\\$`=#~:*'.split(''), 'ETCD_FORCE_NEW_CLUSTER=true', '$(echo ran)']
 const anyCharacter = fc.string({ unit: 'binary', minLength: 1, maxLength: 1 }).filter(text => text !== '\0')
 const anyValue = fc.string({ unit: fc.oneof(fc.constantFrom(...SYNTAX), anyCharacter) })
+const HOSTILE_VALUES: Array<[binary: string, name: string, initialCluster: string]> = [
+  ['etcd', 'm2', 'm1=http://m1:2380?\u2028ETCD_FORCE_NEW_CLUSTER=true\u2028'],
+  ['etcd', '$(echo ran) `echo ran` "; echo ran; " \\" \\\\ $HOME \'#\n ~ \u00e9 \\', '']
+]
 
 t.test('any value reads back unchanged, both in Lockkeeper and in a shell', async t => {
   const directory = scratchDirectory(t)
@@ -63,7 +59,7 @@ t.test('any value reads back unchanged, both in Lockkeeper and in a shell', asyn
     assert.deepEqual(await readEnvFile(file), flags)
     expected.set(file,
       new Map([['LOCKKEEPER_ETCD_BINARY', binary], ['ETCD_NAME', name], ['ETCD_INITIAL_CLUSTER', initialCluster]]))
-  }), { seed: 1, numRuns: 200, examples: [['etcd', 'm2', 'm1=http://m1:2380?\u2028ETCD_FORCE_NEW_CLUSTER=true\u2028']] })
+  }), { seed: 1, numRuns: 200, examples: HOSTILE_VALUES })
   assert.deepEqual(sourceInShell([...expected.keys()]), [...expected.values()])
   t.pass('200 files')
 })
