@@ -71,8 +71,13 @@ t.test('under `npm start`, the banner says where to run npx, and each log entry 
     'run', '--dev', '--log-format=pretty', `--data-dir=${await temporaryDirectory(t)}`,
     `--listen=127.0.0.1:${await findFreePort()}`, `--peer-url=${await freeUrl('https')}`
   ], { npm_command: 'start', npm_config_local_prefix: '/the/clone', NO_COLOR: '1' })
-  await server.waitFor('the banner', () => /npx lockkeeper join/.exec(server.stdout()) ?? undefined)
-  t.match(server.stdout(), 'Run npx only in this directory: /the/clone\n')
+  await server.waitFor('the banner', () => / join --token-file/.exec(server.stdout()) ?? undefined)
+  if (process.env['TEST_EXECUTABLE'] === undefined) {
+    t.match(server.stdout(), 'npx lockkeeper join')
+    t.match(server.stdout(), 'Run npx only in this directory: /the/clone\n')
+  } else {
+    t.notMatch(server.stdout(), 'npx', 'the executable is no npm package')
+  }
 
   t.equal(await server.stop('SIGINT'), 0)
   t.match(server.output(), /^\[[\d:]+\] INFO: .*"event":"stopping".*"signal":"SIGINT"/m)

@@ -25,8 +25,8 @@ t.before(buildExecutable)
 t.test('the executable passes the integration and standalone tests', async t => {
   // The nested run must not inherit the variables that tap set for this file.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(_?TAP|NODE_OPTIONS)/.test(name)))
-  const args = ['tap', '--reporter=tap', 'test/integration', 'test/long/commands', 'test/long/nodes/standalone.test.ts']
-  const output = await run('npx', args, { ...env, TEST_EXECUTABLE: EXECUTABLE })
+  const files = ['test/integration/*.test.ts', 'test/long/commands/*.test.ts', 'test/long/nodes/standalone.test.ts']
+  const output = await run('npx', ['tap', '--reporter=tap', ...files], { ...env, TEST_EXECUTABLE: EXECUTABLE })
   t.match(output, /# \{ total: (\d+), pass: \1 \}/)
 })
 
@@ -41,7 +41,7 @@ t.test('the single-file bundle runs on Node without node_modules', async t => {
 /** The libraries that the README lists: glibc, libstdc++ and libgcc. */
 const DOCUMENTED_LIBRARY = /\/(ld-linux[\w-]+|lib(c|dl|m|pthread|stdc\+\+|gcc_s))\.so\.\d$/
 
-t.test('the executable needs only etcd and the documented libraries', async t => {
+t.test('the executable needs only etcd, /proc and the documented libraries', async t => {
   const root = await temporaryDirectory(t)
   await cp(EXECUTABLE, join(root, 'bin/lockkeeper'))
   await cp(await findTestEtcd(), join(root, 'bin/etcd'))
@@ -49,12 +49,14 @@ t.test('the executable needs only etcd and the documented libraries', async t =>
   for (const library of libraries.filter(path => DOCUMENTED_LIBRARY.test(path))) {
     await cp(library, join(root, library), { dereference: true })
   }
-  for (const directory of ['dev', 'tmp']) await mkdir(join(root, directory))
+  for (const directory of ['dev', 'proc', 'tmp']) await mkdir(join(root, directory))
   await run('mknod', [join(root, 'dev/null'), 'c', '1', '3'])
   // The link makes a path below `root` valid both inside and outside the chroot.
   await mkdir(dirname(join(root, root)), { recursive: true })
   await symlink('/', join(root, root))
   process.env['TMPDIR'] = join(root, 'tmp')
-  const program = ['env', '-i', 'PATH=/bin', '/usr/sbin/chroot', root, 'lockkeeper'] as const
+  // The mount is private to the program, and ends with it.
+  const enter = 'mount -t proc proc "$0/proc" && exec env -i PATH=/bin /usr/sbin/chroot "$0" lockkeeper "$@"'
+  const program = ['unshare', '--mount', 'sh', '-c', enter, root] as const
   t.match(await joinOneMember(program, join(root, 'bin/etcd')), { clusters: 1, voters: 2 })
 })
