@@ -6,7 +6,7 @@ import type { Begun } from '../../admission/maintenance.ts'
 import type { AdmissionDeps } from '../../admission/ports.ts'
 import { describeOutage } from '../../admission/responses.ts'
 import { causesOutage, checkMayStop, decideTurn } from '../../admission/rules/maintenance.ts'
-import { voters } from '../../admission/rules/quorum.ts'
+import { formatJoiner, voters } from '../../admission/rules/quorum.ts'
 import { classifyBlocker, limitInstallerWait } from '../../admission/rules/restart.ts'
 import type { ClusterView, Refusal, Wait } from '../../admission/rules/types.ts'
 import { startViewCache } from '../../admission/view.ts'
@@ -15,7 +15,7 @@ import type { QuorumRisk, RestartGuard } from '../../cluster/plan/plan.ts'
 import { toAbortError } from '../../cluster/plan/wait.ts'
 import { withEtcd } from '../../etcd/connect.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
-import { memberId as toMemberId } from '../../lib/etcd.ts'
+import { hexId, isPending, memberId as toMemberId } from '../../lib/etcd.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import { repeatEvery } from '../../lib/poll.ts'
 import { describeInvoker } from '../../lib/privileges.ts'
@@ -51,6 +51,14 @@ export async function readCluster (deps: AdmissionDeps): Promise<Result<{ view: 
   } finally {
     await views.close()
   }
+}
+
+/** Tells the operator how to end the wait for a join. Returns undefined if no server is completing one. */
+export function describeAwaitedJoin (view: ClusterView): string | undefined {
+  const joiner = view.members.find(member => member.id === view.lock?.value.memberId && isPending(member))
+  if (joiner === undefined) return undefined
+  return `waiting until ${formatJoiner(view, joiner)} has been promoted or evicted. ` +
+    `To cancel its join, run \`lockkeeper member remove ${hexId(joiner.id)}\``
 }
 
 /**
@@ -149,7 +157,10 @@ async function checkTurn ({ views }: AdmissionContext, memberId: MemberId): Prom
 async function takeTurn (
   context: AdmissionContext, memberId: MemberId, { signal, onEvent }: PlanContext
 ): Promise<TurnOutcome> {
-  const onWait = (detail: string): void => { onEvent({ kind: 'progress', message: `waiting: ${detail}` }) }
+  function onWait (detail: string): void {
+    const view = context.views.latest()
+    onEvent({ kind: 'progress', message: (view && describeAwaitedJoin(view)) ?? `waiting: ${detail}` })
+  }
   async function ask (force: boolean): Promise<TurnOutcome> {
     const request = { memberId, user: describeInvoker(), reason: REASON, allowOutage: true, force }
     const options = { timeoutMs: Infinity, signal, onWait }

@@ -1,6 +1,5 @@
 /** Plans `lockkeeper uninstall`. Data directories and the service user are kept. */
 import { existsSync, realpathSync } from 'node:fs'
-import { formatJoiner } from '../../admission/rules/quorum.ts'
 import { eraseKeysAfterLeaving } from '../../cluster/erasure/erase-keys.ts'
 import type { Plan } from '../../cluster/plan/plan.ts'
 import { applyStep, RollbackHaltedError, verifyStep } from '../../cluster/plan/transaction.ts'
@@ -8,7 +7,6 @@ import type { Step } from '../../cluster/plan/transaction.ts'
 import { waitUntil } from '../../cluster/plan/wait.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
-import { hexId, isPending } from '../../lib/etcd.ts'
 import { formatUrl } from '../../lib/net.ts'
 import type { ReasonCode } from '../../lib/reasons.ts'
 import type { Result } from '../../lib/result.ts'
@@ -29,7 +27,7 @@ import { isLinkLost } from './packages.ts'
 import { isPartialInstall } from './partial-install-rules.ts'
 import { systemdPlatform } from './platform.ts'
 import { inspectController } from './preflight/k0s.ts'
-import { guardRestart, readCluster } from './quorum.ts'
+import { describeAwaitedJoin, guardRestart, readCluster } from './quorum.ts'
 import { loadServerEtcdOptions } from './server/readiness.ts'
 import { ensureAbsent, entryExists } from './steps/files.ts'
 import { checkK0sUsable, planK0sJoinApi } from './steps/k0s.ts'
@@ -106,13 +104,8 @@ async function checkNoJoinInProgress (dataDir: string): Promise<Result> {
   if (etcd === undefined) return { ok: true }
   const cluster = await withEtcd(etcd, async connection => readCluster(toAdmissionDeps(connection)))
   if (!cluster.ok || cluster.view.stale) return { ok: true }
-
-  const { lock, members } = cluster.view
-  const joiner = members.find(member => member.id === lock?.value.memberId && isPending(member))
-  if (joiner === undefined) return { ok: true }
-  const message = `waiting until ${formatJoiner(cluster.view, joiner)} has been promoted or evicted. ` +
-    `To cancel its join, run \`lockkeeper member remove ${hexId(joiner.id)}\``
-  return { ok: false, message }
+  const message = describeAwaitedJoin(cluster.view)
+  return message === undefined ? { ok: true } : { ok: false, message }
 }
 
 /**
