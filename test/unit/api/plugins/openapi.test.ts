@@ -207,7 +207,7 @@ t.test('the document requires of a request what the server does', async t => {
   t.match(findViolation(document, schema, { node: '', peerAddress: fakePeerUrl('a') }), 'node')
   t.same(document.paths['/readyz']!['get']!.security, [])
   const withOptionalBody = operations.filter(({ requestBody }) => requestBody?.required === false)
-  t.same(withOptionalBody.map(({ operationId }) => operationId), ['pauseAdmission', 'beginMaintenance'])
+  t.same(withOptionalBody.map(({ operationId }) => operationId), ['beginMaintenance', 'pauseAdmission'])
 })
 
 t.test('only the operations of controllers and load balancers are stable', async t => {
