@@ -68,6 +68,8 @@ async function runCodeBlocks (
     'On every new control plane node': [],
     // test/long/attached/install.test.ts runs this procedure.
     'On the host with the other etcd': [],
+    // test/long/attached/turns.test.ts runs this command.
+    'On each host that runs etcd': [],
     // test/long/attached/remedies.test.ts runs this command.
     'On the new member\'s host': [],
     // test/long/restore/sources.test.ts runs this recipe.
