@@ -62,7 +62,7 @@ export async function startServices (context: ServiceContext, options: ServiceOp
   const admission = await openAdmission(context, options, etcd)
   const { views } = admission
   trackTokenUses(views, tokens)
-  pruneHistory(connection.store, views)
+  pruneHistory(connection.store, views, systemClock)
   // Lockkeeper's members report their own flags, and those of k0s are all on the command line.
   if (member === undefined && k0s === undefined) recordLocalFlags(context, views, etcd)
   const readRoster = await trackRoster(dataDir, views, logger, member?.rotationId ?? pki.etcdCa?.cert)
