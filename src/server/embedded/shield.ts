@@ -8,7 +8,7 @@ import type { FastifyInstance, RouteHandlerMethod, RouteOptions, RouteShorthandO
 import { unsetSerializer } from '../../api/plugins/problems.ts'
 
 /** The routes are declared with these. */
-const SHORTHANDS = ['get', 'post', 'delete'] as const
+const SHORTHANDS = ['get', 'post', 'put', 'delete'] as const
 /** What a hook could set on a route to change how it validates or responds. No route of ours sets these. */
 const FORMAT_DEFAULTS = {
   attachValidation: false,
