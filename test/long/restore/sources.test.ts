@@ -103,6 +103,8 @@ await t.test('--new-ca discards what a compromised host has planted', async t =>
   const output = await first.mustRun('lockkeeper restore --from-local-data --new-ca --force --yes')
   t.match(output, /Discard these settings .*: .*planted\.invalid/)
   await first.mustRun('rm -r client && lockkeeper cert issue test --out client')
+  t.match(await first.mustRun('lockkeeper history'), 'planted.invalid', 'the history still says who set it')
+  await first.mustRun(`${ETCDCTL} del --prefix /lockkeeper/history/settings/`)
   t.notMatch(await first.mustRun(`${ETCDCTL} get --prefix /lockkeeper/`), 'planted')
   t.equal(await readKey(first), 'saved')
 })
