@@ -20,7 +20,7 @@ export interface Transaction extends PlanContext {
   readonly onRollback: (description: string, undo: Action) => void
   /** Registers an action that needs the restored files, such as a restart. Actions run in registration order. */
   readonly afterRollback: (description: string, action: Action) => void
-  /** Registers a cleanup that runs if the changes are kept. */
+  /** Registers a cleanup that runs if the changes are kept. Cleanups run in registration order. */
   readonly onCommit: (cleanup: () => Promise<void>) => void
   /** Keeps the changes made so far, even if a later step fails. That error then has `outcome` as evidence. */
   readonly checkpoint: (outcome: string) => void
@@ -104,7 +104,7 @@ export async function runTransaction (steps: readonly Step[], context: PlanConte
 
 /** A leftover backup file is not a failure, so errors are ignored. */
 async function cleanUp (cleanups: ReadonlyArray<() => Promise<void>>): Promise<void> {
-  await Promise.allSettled(cleanups.map(async cleanup => cleanup()))
+  for (const cleanup of cleanups) await cleanup().catch(() => undefined)
 }
 
 /** Runs every action, even if an earlier one fails, and returns the error messages. */

@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers/promises'
 import t from 'tap'
 import { applyStep, RollbackHaltedError, runTransaction, verifyStep } from '../../../../src/cluster/plan/transaction.ts'
 import type { Step } from '../../../../src/cluster/plan/transaction.ts'
@@ -28,6 +29,18 @@ async function run (steps: readonly Step[], { signal } = new AbortController()):
 t.test('commits only after every step has succeeded', async t => {
   await run([step('a'), step('b')])
   t.same(calls, ['a', 'b', 'commit a', 'commit b'])
+})
+
+t.test('a cleanup waits for the previous one, even if that fails', async t => {
+  const slow = applyStep('slow', async ({ onCommit }) => {
+    onCommit(async () => {
+      await setImmediate()
+      calls.push('commit slow')
+      throw new Error('busy')
+    })
+  })
+  await run([slow, step('a')])
+  t.same(calls, ['a', 'commit slow', 'commit a'])
 })
 
 t.test('undoes changes in reverse order before it restarts services', async t => {
