@@ -17,6 +17,7 @@ import {
 import { connect, createServer } from 'node:net'
 import { systemClock } from './clock.ts'
 import { errorMessage, hasErrorCode, LockkeeperError } from './errors.ts'
+import { droppedUser } from './privileges.ts'
 
 type Unlock = () => void
 
@@ -116,10 +117,12 @@ async function contend (directory: string, name: string): Promise<Unlock | undef
     const wasSweptByWinner = server.listening && hasErrorCode(cause, 'ENOENT')
     release()
     if (wasSweptByWinner) return undefined
+    // The command line then names the user that it has switched to.
+    const isDeniedAfterDrop = droppedUser() !== undefined && hasErrorCode(cause, 'EACCES')
     throw new LockkeeperError(`cannot create a lock in ${directory}: ${errorMessage(cause)}`, {
       code: 'LockNotCreated',
       cause,
-      hint: 'Check that it is writable, has free space, and is on a local file system'
+      hint: isDeniedAfterDrop ? undefined : 'Check that it is writable, has free space, and is on a local file system'
     })
   }
   try {
