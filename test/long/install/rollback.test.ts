@@ -12,6 +12,8 @@ import {
 
 /** This step plans further steps when it runs, so a dry run cannot list them. */
 const JOIN_API_STEP = 'set up the join API if this node has the CA keys'
+/** A dry run lists this before the steps, but it is not one. */
+const VERSION_CHANGE = /^replace Lockkeeper \S+ with /
 
 t.before(buildRelease)
 
@@ -24,6 +26,7 @@ async function failEachStep (t: Test, machine: Machine, args: string, probe = as
   const before = await snapshot()
   const planned = (await install(machine, args.replace(/^\w+/, '$& --dry-run'))).events
     .filter(({ kind }) => kind === 'planned').map(({ message }) => message)
+    .filter(message => !VERSION_CHANGE.test(message))
   t.equal(await snapshot(), before, 'a dry run changes nothing')
   for (let step = 0; ; step++) {
     const { code, output, events, last } = await installWithFault(machine, args, step)
