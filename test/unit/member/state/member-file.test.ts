@@ -7,10 +7,12 @@ import { readClusterCache } from '../../../../src/member/state/cluster-cache.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { readMemberFile, readRecordedMember } from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
+import { readLocalMember } from '../../../../src/member/storage/local-member.ts'
 import { readWalMetadata } from '../../../../src/member/storage/wal.ts'
 import { startMember } from '../../../support/etcd.ts'
 import { writeMemberFile } from '../../../support/member-file.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
+import { until } from '../../../support/until.ts'
 
 const URLS = { peerUrl: 'https://10.0.0.1:2380', clientUrl: 'https://10.0.0.1:2379' }
 const MEMBER: AdmittedMember = { node: 'm1', ...URLS, phase: 'joined', memberId: 'a1', clusterId: 'c1' }
@@ -53,6 +55,8 @@ t.test('etcd\'s data decides the IDs of a member that has run, whatever started 
   const dir = new MemberDir(scratchDirectory(t))
   const etcd = await startMember(t, { name: 'm1', dataDir: dir.join('etcd') })
   await etcd.ready()
+  // Just after its start, etcd has no handler for SIGTERM yet, and would exit without committing its database.
+  await until('the database lists the member', async () => readLocalMember(etcd.dataDir))
   await etcd.stop()
   const dataIds = await readWalMetadata(dir.join('etcd', 'member', 'wal'))
   const recordedIds = { memberId: MEMBER.memberId, clusterId: MEMBER.clusterId }
