@@ -119,7 +119,8 @@ async function contend (directory: string, name: string): Promise<Unlock | undef
     if (wasSweptByWinner) return undefined
     // The command line then names the user that it has switched to.
     const isDeniedAfterDrop = droppedUser() !== undefined && hasErrorCode(cause, 'EACCES')
-    throw new LockkeeperError(`cannot create a lock in ${directory}: ${errorMessage(cause)}`, {
+    const evidence = errorMessage(cause).replaceAll(`${pinned}/`, '')
+    throw new LockkeeperError(`cannot create a lock in ${directory}: ${evidence}`, {
       code: 'LockNotCreated',
       cause,
       hint: isDeniedAfterDrop ? undefined : 'Check that it is writable, has free space, and is on a local file system'

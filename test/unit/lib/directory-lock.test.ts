@@ -74,6 +74,11 @@ t.test('a directory that cannot hold a socket stops every caller, unless its dis
   await t.rejects(tryLockDirectory('/proc/self'), { code: 'LockNotCreated' })
 })
 
+t.test('the error names the lock\'s file, and not the descriptor through which it was opened', async t => {
+  const message = /^cannot create a lock in \/proc\/self: [^/]+ \.lock-owner\./
+  await t.rejects(tryLock('/proc/self', 'owner'), { message })
+})
+
 t.test('a worker of node:cluster holds its lock itself', async t => {
   const directory = t.testdir()
   const worker = startContender(t, [], { isClusterWorker: true })
