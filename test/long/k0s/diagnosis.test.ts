@@ -28,9 +28,11 @@ async function expectDiagnosis (t: Test, code: FindingCode): Promise<string> {
   return remediation
 }
 
+/** Avoids `systemctl restart`, because `status` says only that the member is restarting until that turn has expired. */
 async function restartWith (config: string): Promise<void> {
   await writeConfig(third, config)
-  await third.mustRun('systemctl restart k0scontroller')
+  await stopK0s(third)
+  await startK0s(third)
 }
 
 async function editUnit (script: string): Promise<void> {
