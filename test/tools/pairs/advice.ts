@@ -1,15 +1,12 @@
 /** How an operator carries out what a refusal or `doctor` says. The first entry that fits is followed. */
 import { formatEtcdctl, listMembers } from '../audit/etcdctl.ts'
-import { until } from '../../support/until.ts'
 import { SHARED_DIR } from './host.ts'
-import { formatCommand, NotApplicable } from './operator.ts'
+import { NotApplicable, RESTARTING } from './operator.ts'
 import type { Advice, Advised } from './operator.ts'
 import { finishRotation, restartMembers, ROTATION_FILE } from './procedures.ts'
 import type { Site } from './site.ts'
 
 const OTHER_CA_KEY = `${SHARED_DIR}/other-ca.key`
-/** Outlasts the lease in the state `restarting`. */
-const RESTART_TIMEOUT_MS = 180_000
 
 const runAsPrinted: Advice['follow'] = async ({ operator, host, argument }) => operator.run(host, argument)
 
@@ -35,14 +32,6 @@ async function upgrade ({ operator, argument }: Advised): Promise<void> {
     await operator.restart(host)
     if (argument !== '') await operator.run(host, argument)
   }
-}
-
-/** A restart's turn ends by itself, so the operator only waits. */
-async function awaitRestart ({ operator: { site: { node } } }: Advised): Promise<void> {
-  await until('the restart\'s turn has ended', async () => {
-    const { output } = await node.run(`sleep 5; ${formatCommand(node, 'status')}`)
-    return !output.includes('restarting')
-  }, RESTART_TIMEOUT_MS)
 }
 
 export const ADVICE: readonly Advice[] = [
@@ -84,7 +73,7 @@ export const ADVICE: readonly Advice[] = [
     }
   },
   { pattern: /`lockkeeper (maintenance end \w+)`/, follow: runAsPrinted },
-  { pattern: /\) is restarting/, follow: awaitRestart },
+  { pattern: RESTARTING, follow: async ({ operator }) => operator.awaitRestart() },
   {
     pattern: /Complete the rotation|rotate-ca (?:finish|start --token-file)/,
     follow: async ({ operator }) => finishRotation(operator)

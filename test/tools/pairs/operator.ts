@@ -15,6 +15,10 @@ const MAX_REFUSALS = 8
 const MAX_ADVICE_DEPTH = 6
 /** A joiner that waits for one of these needs no operator. */
 const PASSING_REASONS = ['Stabilizing', 'QuorumUnknown', 'Queued']
+/** Outlasts the lease in the state `restarting`. */
+const RESTART_TIMEOUT_MS = 180_000
+/** How a message names the member that has a restart's turn. */
+export const RESTARTING = /\) is restarting/
 export const TOKEN_FILE = '/var/lib/token'
 
 /** The printed text that an operator follows, and where it was printed. */
@@ -115,6 +119,15 @@ export class Operator {
     return code === 0
   }
 
+  /** A restart's turn ends by itself, so the operator only waits. */
+  async awaitRestart (): Promise<void> {
+    const { node } = this.site
+    await until('the restart\'s turn has ended', async () => {
+      const { output } = await node.run(`sleep 5; ${formatCommand(node, 'status')}`)
+      return !output.includes('restarting')
+    }, RESTART_TIMEOUT_MS)
+  }
+
   /** Joins a host with a new token. While it is kept waiting, follows `doctor` on a node. */
   async join (host: Host, { tokenOptions = '', options = '' } = {}): Promise<void> {
     const { site } = this
@@ -129,6 +142,8 @@ export class Operator {
         return
       }
       if (service.hasExited) throw new Error(`${host.name} cannot join: ${service.findLine('lockkeeper: ')}`)
+      // `doctor` does not report a restart, because it is routine.
+      if (RESTARTING.test(findWait(host) ?? '')) await this.awaitRestart()
       await this.consultDoctor(site.node, ['error', 'warning'])
       // The joiner may be sleeping for a long Retry-After, and a rotation deletes its token.
       if (!isKeptWaiting(host)) continue
