@@ -103,8 +103,9 @@ t.test('a cluster without TLS', async t => {
   await t.test('whose member moves to a peer URL that it does not listen on', async t => {
     const move = `member --peer-url http://${second.address}:2390`
     t.match((await install(second, move)).last, { code: 'MoveUnverified' })
-    const repaired = await install(second, `${move} --yes -- ${listenFlags.replace('2380', '2390')}`)
-    t.match(repaired, { code: 0, output: `unless that member is ${second.name}` })
+    const repaired = await install(second, `${move} -- ${listenFlags.replace('2380', '2390')}`)
+    t.match(repaired, { code: 0 }, 'restarting the unavailable voter itself needs no consent')
+    t.notMatch(repaired.output, 'quorum')
     await rebootAndRead(t, second)
   })
 })
