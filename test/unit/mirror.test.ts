@@ -13,10 +13,10 @@ const EXCEPTIONS = [
   'architecture', 'cli/quoted-commands', 'docs', 'k0sctl-example', 'lint', 'mirror', 'platforms/systemd/sync-loop',
   'playbooks', 'workflows',
   // They give one kind of input to many modules.
-  'cli/files-as-saved', 'cluster/rotation/fixtures', 'fixtures', 'fuzz',
+  'cli/files-as-saved', 'cluster/rotation/fixtures', 'fixtures', 'slow/fuzz',
   // They follow one situation through several modules.
   'admission/external-learner', 'admission/stale-view', 'cluster/restore/abandon', 'cluster/restore/restore',
-  'cluster/rotation/files', 'member/join/no-verdict', 'routes/token-limits'
+  'cluster/rotation/files', 'member/join/no-verdict', 'routes/token-limits', 'slow/crowd', 'slow/queue-order'
 ]
 
 const unmatched = readdirSync(import.meta.dirname, { recursive: true, encoding: 'utf8' })

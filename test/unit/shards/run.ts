@@ -1,6 +1,6 @@
 /**
  * Runs many unit test files in one process, because starting a process under tap takes longer than most of them do.
- * Each file also runs alone: `npm test FILE`.
+ * Each file also runs alone: `npm test FILE`. Those in test/unit/slow are left to `npm run test:rest`.
  *
  * `npm test` starts all of its files at once, so the shards use the CPU while the integration tests wait for etcd.
  *
@@ -21,7 +21,7 @@ const TEST_DIR = join(import.meta.dirname, '..', '..')
 export async function runShard (shard: number, shardCount: number): Promise<void> {
   const files = readdirSync(join(TEST_DIR, 'unit'), { recursive: true })
     .map(name => join('unit', String(name)))
-    .filter(file => file.endsWith('.test.ts'))
+    .filter(file => file.endsWith('.test.ts') && !file.startsWith('unit/slow/'))
   let isComplete = false
   // tap ends a root test that has a teardown as soon as it is idle, and reports the tests so far as a success.
   t.once('end', () => {

@@ -5,10 +5,8 @@ import type { JoinRequest } from '../../../../src/admission/rules/types.ts'
 import { QUEUE_PREFIX } from '../../../../src/admission/state/queue.ts'
 import { reportAdmission } from '../../../../src/api/status/report.ts'
 import { fail } from '../../../../src/lib/etcd.ts'
-import type { RetryableReason } from '../../../../src/lib/reasons.ts'
 import { listKeys, requireMemberId, setUp, setUpThreeVoters } from '../../support/admission.ts'
-import type { AdmissionFixture } from '../../support/admission.ts'
-import { insertLearner, markStarted } from '../../../support/fake-cluster.ts'
+import { markStarted } from '../../../support/fake-cluster.ts'
 import {
   dead, fakePeerUrl, lockHeldFor, policy, records, request, unstarted, view, voter
 } from '../../../support/views.ts'
@@ -30,58 +28,6 @@ t.test('admits joiners in arrival order', async t => {
   const added = cluster.changes.filter(change => change.startsWith('add'))
   t.same(added, ['a', 'b', 'c', 'd'].map(node => `add ${fakePeerUrl(node)}`))
 })
-
-/** Repeats a request that is never held, as late as Retry-After and a slow network allow. */
-async function pollUntilAdmitted ({ cluster: { clock }, gatekeeper }: AdmissionFixture, node: string): Promise<void> {
-  for (let attempt = 0; attempt < 100; attempt++) {
-    const result = await gatekeeper.join(request(node), { holdMs: 0, signal: new AbortController().signal })
-    if (result.kind !== 'wait') return
-    await clock.sleep(result.retryAfterSeconds * 1_000 + 800)
-  }
-}
-
-type Blocker = (fixture: AdmissionFixture) => Promise<() => Promise<unknown>>
-
-/** Each blocks admission, and returns a function that reopens it. */
-const BLOCKERS: Readonly<Record<string, Blocker>> = {
-  async 'a pause' ({ cluster, setPause }) {
-    await setPause({ user: 'test', reason: 'test', since: cluster.clock.date() })
-    return async () => setPause(undefined)
-  },
-  async 'a voter that is down' ({ cluster }) {
-    cluster.peerPorts.set(voter('m3').id, 'unreachable')
-    return async () => cluster.peerPorts.delete(voter('m3').id)
-  },
-  async 'a join that is abandoned' ({ cluster }) {
-    const id = insertLearner(cluster, fakePeerUrl('abandoned'))
-    return async () => cluster.membership.remove(id, { timeoutMs: 1_000 })
-  }
-}
-
-for (const [name, block] of Object.entries(BLOCKERS)) {
-  t.test(`a joiner that obeys Retry-After keeps its turn through ${name}`, async t => {
-    for (const abandonedCount of [0, 2]) {
-      for (const blockedForMs of [100, 700, 1_300, 1_900]) {
-        const fixture = await setUpThreeVoters(t)
-        const { cluster, join } = fixture
-        const other = await setUp(t, { cluster, replicaId: 'r2' })
-        await cluster.clock.advance(15_000)
-        const reopen = await block(fixture)
-        await cluster.clock.advance(6_000)
-        for (let index = 0; index < abandonedCount; index++) join(`gone${index}`, { holdMs: 0 })
-        await cluster.clock.advance(100)
-        void pollUntilAdmitted(fixture, 'first')
-        await cluster.clock.advance(blockedForMs)
-        join('later', { holdMs: 60_000 })
-        other.join('later-elsewhere', { holdMs: 60_000 })
-        await reopen()
-        await cluster.clock.advance(20_000)
-        t.same(cluster.changes.filter(change => change.startsWith('add')), [`add ${fakePeerUrl('first')}`],
-          `${abandonedCount} abandoned entries ahead, reopened after ${blockedForMs} ms`)
-      }
-    }
-  })
-}
 
 t.test('a queued joiner is told to retry in a second even while etcd is unavailable', async t => {
   const { cluster, join } = await setUp(t)
@@ -269,25 +215,6 @@ t.test('does not block other joiners while a node waits to replace its voter', a
   await cluster.clock.advance(5_000)
   t.match(other.result, { kind: 'member' })
   t.equal(retry.result, undefined, 'the request is still held')
-})
-
-t.test('bounds lease calls by the queue limit when 1,000 joiners poll', async t => {
-  const { cluster, join } = await setUp(t)
-  join('a')
-  await cluster.clock.advance(1_000)
-  const countLeaseCalls = (): number => cluster.store.calls.filter(method => method !== 'txn').length
-  const before = countLeaseCalls()
-  const calls = Array.from({ length: 1_000 }, (_, index) => join(`n${index}`, { holdMs: 0 }))
-  await cluster.clock.advance(1)
-  const countWaits = (reason: RetryableReason): number =>
-    calls.filter(({ result }) => result?.kind === 'wait' && result.reason === reason).length
-  t.equal(countWaits('JoinInProgress'), policy.maxQueueLength)
-  t.equal(countWaits('QueueFull'), 1_000 - policy.maxQueueLength)
-  for (let round = 0; round < 10; round++) {
-    for (let index = 0; index < policy.maxQueueLength; index++) join(`n${index}`, { holdMs: 0 })
-    await cluster.clock.advance(500)
-  }
-  t.equal(countLeaseCalls() - before, policy.maxQueueLength + 1, 'one grant per entry and one lock keep-alive')
 })
 
 t.test('every replica sees that a joiner has stopped asking, and that it is back', async t => {

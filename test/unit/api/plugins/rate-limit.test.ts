@@ -6,6 +6,7 @@ import { fetchFenceReport } from '../../../../src/member/fencing/client.ts'
 import { fenceRoutes } from '../../../../src/member/fencing/plugin.ts'
 import type { FenceRoutesOptions } from '../../../../src/member/fencing/plugin.ts'
 import { createTestApp } from '../../../support/app.ts'
+import { countStatuses, freezeTime } from '../../support/rate-limits.ts'
 import { buildJoinRequest, DRY_RUN_PATH, fakeSecret, sendJoin, UNKNOWN_TOKEN } from '../../support/requests.ts'
 
 t.test('limits invalid tokens by address without affecting valid tokens', async t => {
@@ -23,26 +24,6 @@ t.test('limits invalid tokens by address without affecting valid tokens', async 
   t.equal((await app.inject(buildJoinRequest('n', headers))).statusCode, 200)
   t.equal((await app.inject({ url: '/v1beta1/ca' })).statusCode, 401, 'requests without a token are not limited')
 })
-
-/** Stops the limiter's clock, so that no window ends during the test. */
-function freezeTime (t: Test): void {
-  const { now } = Date
-  const frozenMs = now()
-  Date.now = () => frozenMs
-  t.teardown(() => { Date.now = now })
-}
-
-/** Sends requests one after another, and counts each status. */
-async function countStatuses (
-  app: FastifyInstance, count: number, build: (index: number) => InjectOptions
-): Promise<Record<number, number>> {
-  const counts: Record<number, number> = {}
-  for (let index = 0; index < count; index++) {
-    const { statusCode } = await app.inject(build(index))
-    counts[statusCode] = (counts[statusCode] ?? 0) + 1
-  }
-  return counts
-}
 
 async function createFencingApp (t: Test, report: FenceReport): Promise<FastifyInstance> {
   const fencer: FenceRoutesOptions['fencer'] = {
@@ -110,15 +91,4 @@ t.test('limits the connections that one token can cause to one host', async t =>
   await sendJoin(app, 'pending', headers)
   const withChallenge = buildJoinRequest('a', headers, { challenge: 'key' })
   t.same(await countStatuses(app, 201, () => withChallenge), { 503: 200, 429: 1 })
-})
-
-t.test('does not limit 1,000 joiners that poll with one token from one address', async t => {
-  const { app, authorize } = await createTestApp(t)
-  freezeTime(t)
-  const headers = await authorize()
-  await sendJoin(app, 'pending', headers)
-  const poll = (index: number): InjectOptions => buildJoinRequest(`n${index}`, headers, { challenge: 'key' })
-  t.same(await countStatuses(app, 1_000, index => ({ ...poll(index), url: DRY_RUN_PATH })), { 200: 1_000 })
-  t.same(await countStatuses(app, 1_000, poll), { 503: 1_000 })
-  t.same(await countStatuses(app, 201, () => buildJoinRequest('k0s', headers)), { 503: 201 })
 })
