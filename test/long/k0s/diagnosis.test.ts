@@ -71,6 +71,18 @@ t.test('k0s runs, but kube-apiserver rejects a flag', async t => {
   await restartK0s(third)
 })
 
+t.test('doctor reports that k0s exits even during the turn of its restart', async t => {
+  await waitForProtection(first, second, third)
+  await writeConfig(third, 'spec: [')
+  await third.mustRun('systemctl restart k0scontroller')
+  const { remediation } = await waitForFinding(third, 'K0sExiting')
+  t.match(remediation, JOURNAL)
+  t.match(await first.run('lockkeeper status'), { output: 'restarting' })
+  await writeConfig(third, 'spec: {}')
+  await restartK0s(third)
+  await waitForProtection(first, second, third)
+})
+
 t.test('k0s exits on a misspelt flag, until it hits its start limit', async t => {
   await stopK0s(third)
   await editUnit('/^ExecStart=/s/$/ --misspelt/')

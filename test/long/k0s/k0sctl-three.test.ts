@@ -20,6 +20,8 @@ const [first, second, third] = controllers as [Controller, Controller, Controlle
 await k0sctl.mustRun('apply')
 const clusterUid = await waitForKubernetes(first)
 const voterIds = await readVoterIds(first)
+// Three applies restart a controller that cannot come back, and the others wait until its turn has expired.
+await first.mustRun('lockkeeper settings set turn-timeout=2m')
 
 async function expectSameCluster (t: Test): Promise<void> {
   await waitForProtection(first, second, third)
