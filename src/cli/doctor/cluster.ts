@@ -7,6 +7,7 @@ import type { FindingOptions } from '../../api/status/cluster-findings.ts'
 import type { Severity } from '../../api/status/finding-table.ts'
 import { createFinding } from '../../api/status/findings.ts'
 import type { Finding } from '../../api/status/findings.ts'
+import { NO_NETWORK } from '../../cluster/bootstrap/staging.ts'
 import { isTrue } from '../../etcd/flags.ts'
 import { parseVersion, requiresAllVoters, supportsLearners } from '../../etcd/version.ts'
 import { hexId } from '../../lib/etcd.ts'
@@ -168,6 +169,8 @@ export function diagnoseFlags (processLabel: string, flags: ReadonlyMap<string, 
 
 /** Reports proxy variables in a local etcd process. Go uses the proxy for every host not listed in NO_PROXY. */
 export function diagnoseProxy (processLabel: string, environment: ReadonlyMap<string, string>): Finding[] {
+  // A bootstrap or a restore cuts off its temporary etcd on purpose.
+  if (environment.get('HTTPS_PROXY') === NO_NETWORK.HTTPS_PROXY) return []
   const names = ['HTTPS_PROXY', 'https_proxy', 'HTTP_PROXY', 'http_proxy']
   const proxy = names.find(name => (environment.get(name) ?? '') !== '')
   const noProxy = environment.get('NO_PROXY') ?? environment.get('no_proxy') ?? ''

@@ -26,7 +26,7 @@ const PERMANENT_FAILURES: readonly FailureKind[] = ['invalid', 'no-space', 'corr
  * etcd dials the peers that its data lists, even with --force-new-cluster, and over plain HTTP they would accept it as
  * their member. It sends all but loopback connections through this proxy, which does not exist.
  */
-const NO_NETWORK = { HTTP_PROXY: 'http://127.0.0.1:0', HTTPS_PROXY: 'http://127.0.0.1:0' }
+export const NO_NETWORK = { HTTP_PROXY: 'http://127.0.0.1:0', HTTPS_PROXY: 'http://127.0.0.1:0' }
 
 /** Even a sole voter waits for up to one election timeout before it serves. */
 export const QUICK_ELECTION = new Map([['heartbeat-interval', '10'], ['election-timeout', '50']])

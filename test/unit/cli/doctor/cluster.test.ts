@@ -4,6 +4,7 @@ import type { Finding } from '../../../../src/api/status/findings.ts'
 import {
   diagnoseCluster, diagnoseFlags, diagnoseMembers, diagnoseProxy, diagnoseVersion
 } from '../../../../src/cli/doctor/cluster.ts'
+import { NO_NETWORK } from '../../../../src/cluster/bootstrap/staging.ts'
 import { dead, policy, unstarted, view, voter } from '../../../support/views.ts'
 
 const DAY_MS = 24 * 3_600_000
@@ -94,6 +95,7 @@ t.test('reports each problem with the expected severity', async t => {
       [diagnoseProxy('etcd', new Map([['HTTPS_PROXY', 'http://proxy:3128']])), ['error'], /HTTPS_PROXY/],
     'proxy with a partial NO_PROXY':
       [diagnoseProxy('etcd', new Map([['https_proxy', 'http://proxy:3128'], ['no_proxy', '10.0.0.0/8']])), ['warning']],
+    'the temporary etcd of a restore': [diagnoseProxy('etcd', new Map(Object.entries(NO_NETWORK))), []],
     'proxy with NO_PROXY=*':
       [diagnoseProxy('etcd', new Map([['HTTPS_PROXY', 'http://proxy:3128'], ['NO_PROXY', '*']])), []]
   }
