@@ -13,7 +13,7 @@ export const EXAMPLES = 'deploy/helm/examples'
 export const RCLONE = process.env['KUBERNETES_RCLONE'] ?? 'rclone/rclone:1'
 const { repository, tag } = splitImage(IMAGE)
 /** What every installation in a test adds to the guide's values. */
-export const TEST_VALUES = `--set=image.repository=${repository},image.tag=${tag},resources.requests.cpu=10m`
+export const TEST_VALUES = `--set-string=image.repository=${repository},image.tag=${tag},resources.requests.cpu=10m`
 
 /** Returns a guide's only code block that contains `text`. */
 export async function readBlock (text: string, page = 'recipes.md'): Promise<string> {
