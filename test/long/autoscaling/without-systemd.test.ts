@@ -8,6 +8,7 @@ import { MemberDir } from '../../../src/member/state/directory.ts'
 import { readMemberFile } from '../../../src/member/state/member-file.ts'
 import { freeUrl } from '../../support/free-url.ts'
 import { lockkeeper, startCommand, startServer, startVoter, temporaryDirectory } from '../../support/server.ts'
+import type { Command } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
 
 const POD = { LOCKKEEPER_POD_STATEFUL_SET: 'etcd' }
@@ -50,15 +51,19 @@ t.test('`init` reads the config file of `run`, and `serve` may start before the 
   const peerUrl = formatUrl('https', hostAddresses()[0]!, await findFreePort())
   const config = join(await temporaryDirectory(t), 'config.yaml')
   await writeFile(config, `data-dir: ${dataDir}\nlisten: 127.0.0.1:0\nname: first\npeer-url: ${peerUrl}\nhold: 5s\n`)
-  t.match(await lockkeeper('init', `--config=${config}`), { code: 0, stdout: `run --config ${config}\n` })
+  // The helper `lockkeeper` sets LOCKKEEPER_DATA_DIR, which would override the file.
+  const start = (name: string): Command => startCommand(t, [name, `--config=${config}`])
+  const init = start('init')
+  t.equal(await init.exited, 0)
+  t.match(init.stdout(), `run --config ${config}\n`)
   const created = await readMemberFile(memberDir)
   t.has(created, { node: 'first', peerUrl })
 
-  const server = startCommand(t, ['serve', `--config=${config}`])
+  const server = start('serve')
   await server.waitFor('that etcd is down', () => /cannot join yet/.exec(server.stdout())?.[0])
   t.match(server.stdout(), /start any members that are stopped/)
   await startVoter(t, `--data-dir=${memberDir.path}`)
-  await until('the server is ready', async () => (await lockkeeper('health', `--config=${config}`)).code === 0)
+  await until('the server is ready', async () => await start('health').exited === 0)
   t.same((await readMemberFile(memberDir))?.etcd, created?.etcd, 'the server has no reason to restart')
 })
 
