@@ -54,16 +54,27 @@ async function waitForClose (socket: Socket): Promise<void> {
 }
 
 t.test('enforces the handshake timeout even if the client keeps sending bytes', async t => {
-  const { openTcp, openTls } = await serve(t, { handshakeTimeoutMs: 300 })
-  const established = await openTls()
+  const { openTcp } = await serve(t, { handshakeTimeoutMs: 300 })
   const slow = await openTcp()
   // Announce a 512-byte TLS record, then send it one byte at a time.
   slow.write(Buffer.from('1603010200', 'hex'))
   const trickle = setInterval(() => slow.write('x'), 20)
   await waitForClose(slow)
   clearInterval(trickle)
-  established.write('GET / HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n')
-  t.match(await text(established), /hello/)
+  t.ok(slow.bytesWritten < 512, 'the server did not wait for the whole record')
+})
+
+t.test('cancels the handshake timeout once the handshake is complete', async t => {
+  const handshakeTimeoutMs = 3_600_000
+  const { openTls } = await serve(t, { handshakeTimeoutMs })
+  const listStarted = t.capture(globalThis, 'setTimeout', setTimeout)
+  const listCleared = t.capture(globalThis, 'clearTimeout', clearTimeout)
+  const socket = await openTls()
+  socket.write('GET / HTTP/1.1\r\nhost: x\r\n\r\n')
+  await once(socket, 'data')
+  const timers = listStarted().filter(({ args }) => args[1] === handshakeTimeoutMs)
+  const cleared = new Set<unknown>(listCleared().map(({ args }) => args[0]))
+  t.same(timers.map(call => 'returned' in call && cleared.has(call.returned)), [true])
 })
 
 t.test('drops the oldest connection of the busiest address at the connection limit', async t => {
