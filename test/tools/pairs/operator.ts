@@ -159,8 +159,9 @@ export class Operator {
     const hasData = existsSync(host.locate('etcd/member'))
     const { ca } = this.site.node.config
     const isLockedOut = host.config.ca < ca && host.service?.findLine('NoLeader') !== undefined
+    const isJoiner = !hasData || (hasLogged(host, 'member-admitted') && !hasLogged(host, 'member-voter'))
     // No notice may reach a joiner, a member without a server, or one under another CA.
-    const getsNoNotice = !hasData || !hasCaKeys(host) || host.config.ca > ca || isLockedOut
+    const getsNoNotice = isJoiner || !hasCaKeys(host) || host.config.ca > ca || isLockedOut
     if (host.isRunning && getsNoNotice) return this.#rejoinUnfenced(host)
     const hasAdvice = (): boolean => host.service?.findLine('To join as a new member') !== undefined
     await until(`${host.name} has exited, or says how to rejoin`, () => !host.isRunning || hasAdvice())
@@ -225,9 +226,12 @@ export function formatCommand ({ dataDir }: Host, args: string): string {
   return `lockkeeper ${args} --data-dir=${dataDir}`
 }
 
+function hasLogged ({ service }: Host, event: string): boolean {
+  return service?.findLine(`"event":"${event}"`) !== undefined
+}
+
 function isUp (host: Host): boolean {
-  const hasLogged = (event: string): boolean => host.service?.findLine(`"event":"${event}"`) !== undefined
-  return host.isRunning && hasLogged(hasCaKeys(host) && host.config.program === 'node' ? 'ready' : 'member-voter')
+  return host.isRunning && hasLogged(host, hasCaKeys(host) && host.config.program === 'node' ? 'ready' : 'member-voter')
 }
 
 /** Returns the last line in which a host's program says that it waits. */
