@@ -79,6 +79,13 @@ export function decideK0sRestore (
     return refuse('ClusterHasQuorum', 'this controller and those that respond are enough for a quorum',
       { hint: `Run \`systemctl start ${K0S_SERVICE}\` and then \`lockkeeper doctor\`` })
   }
+  const unknown = survivors.find(other => other.revision === undefined && voters.flat().includes(other.url))
+  if (unknown !== undefined) {
+    return refuse('RevisionUnknown', `the member at ${unknown.url} may have newer data`, {
+      evidence: ['It responds, but did not report its revision'],
+      hint: 'Try again. If its data is unusable, stop that controller first'
+    })
+  }
   const newer = survivors.find(other => revision !== undefined && (other.revision ?? 0n) > revision)
   if (newer !== undefined) {
     return refuse('NewerMemberExists', `the member at ${newer.url} has newer data`,

@@ -24,6 +24,7 @@ t.test('a controller is restored only if its cluster cannot have quorum', async 
     'it was joining': [{ role: 'learner' }, 'MemberNotFound'],
     'another survivor is ahead': [{ ...FIVE, survivors: [survivor(B, 8n)], revision: 7n }, 'NewerMemberExists'],
     'or may be, until the log is applied': [{ ...FIVE, survivors: [survivor(B, 8n)] }, 'proceed'],
+    'another voter reports no revision': [{ ...FIVE, survivors: [survivor(B)], revision: 7n }, 'RevisionUnknown'],
     'a rerun finds its own cluster serving': [{ phase: 'start', isServing: true }, 'proceed'],
     'a rerun finds a minority': [{ phase: 'replace', survivors: [survivor(B)] }, 'proceed'],
     'a rerun finds that the majority is back': [{ phase: 'replace', majorityUrls: [B, C] }, 'ClusterHasQuorum']
