@@ -3,8 +3,8 @@ import t from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import { readSection } from '../support/runbook.ts'
 import {
-  bootControllers, callEtcd, eventually, readVoterIds, runDoctor, startCluster, waitForFinding, waitForKubernetes,
-  waitForProtection, waitForRefusal, writeConfig
+  bootControllers, callEtcd, eventually, readVoterIds, runDoctor, startCluster, startK0s, stopK0s, waitForFinding,
+  waitForKubernetes, waitForProtection, waitForRefusal, writeConfig
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 
@@ -78,6 +78,34 @@ t.test('one of three controllers survives, in the middle of its maintenance', as
     await t.resolves(controller.mustRun(READ_OBJECT), 'it has the last write')
     await eventually('doctor passes', async () => controller.mustRun('lockkeeper doctor'))
   }
+})
+
+t.test('of two survivors of five, only the one with the newer data is restored', async t => {
+  const [ahead, behind, ...lost] = await bootControllers(t, 5) as [Controller, Controller, ...Controller[]]
+  await startCluster(ahead, behind, ...lost)
+  await stopK0s(behind)
+  await eventually('the others accept a write', async () => ahead.mustRun(CREATE_OBJECT))
+  await ahead.mustRun(READ_OBJECT)
+  await Promise.all(lost.map(async controller => controller.cutPower()))
+  const startWithoutQuorum = async (): Promise<void> => {
+    await startK0s(behind)
+    await eventually('its etcd listens', async () => behind.check('ss -Hltn sport = 2380 | grep .'))
+  }
+
+  await startWithoutQuorum()
+  // If its log ends with uncommitted entries, the survivors are compared by hash, and otherwise by revision.
+  const refusal = new RegExp(`${ahead.address}:2380 has (newer data|applied writes).*Run this command there`, 's')
+  t.match(await behind.run(CONFIRMED), { code: 3, output: refusal })
+  t.equal(await behind.mustRun(`ls ${ETCD_DIR}`), 'member\n', 'its data is in place, and no copy is left')
+
+  // An etcd that starts without quorum serves no client, but must report its revision.
+  await stopK0s(behind)
+  await startWithoutQuorum()
+  const output = await ahead.mustRun(CONFIRMED)
+  await t.resolves(ahead.mustRun(READ_OBJECT), 'the newer data is served')
+  await rejoinAsPrinted(behind, ahead, output)
+  await waitForProtection(ahead, behind)
+  await t.resolves(behind.mustRun(READ_OBJECT), 'the other survivor has the last write')
 })
 
 for (const walDir of [undefined, '/srv/wal']) {
