@@ -6,9 +6,9 @@ import type { Test } from 'tap'
 import type { JoinResponse } from '../../src/api/schemas/schemas.ts'
 import { writePair } from '../../src/pki/files.ts'
 import { startCluster, startMember } from '../support/etcd.ts'
+import { newAutoTlsCertificate, newCa, newLeaf, RSA } from '../support/foreign-certificates.ts'
+import type { LeafOptions } from '../support/foreign-certificates.ts'
 import { freeUrl } from '../support/free-url.ts'
-import { newAutoTlsCertificate, newCa, newLeaf, RSA } from '../support/pki-shapes.ts'
-import type { LeafOptions } from '../support/pki-shapes.ts'
 import { createRawClient } from '../support/raw-client.ts'
 import {
   createBearerToken, createJoinToken, lockkeeper, MEMBERS_PATH, runJoin, startServer, temporaryDirectory

@@ -1,9 +1,9 @@
 /** Follows the guides for ordinary changes to a running cluster. Requires what install.test.ts does. */
 import t from 'tap'
 import { createCa, issueCertificate, MEMBER_PROFILE } from '../../../src/pki/certificates.ts'
+import { newCa, newLeaf } from '../../support/foreign-certificates.ts'
 import { flushTree, readFindings, readMachineStatus, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
-import { newCa, newLeaf } from '../../support/pki-shapes.ts'
 import { followRunbook } from '../support/runbook.ts'
 import { until } from '../../support/until.ts'
 import { buildRelease, createToken, install } from '../install/helpers.ts'

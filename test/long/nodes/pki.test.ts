@@ -1,7 +1,8 @@
 /** Tests end-to-end joins to clusters whose PKI was created by other tools. */
 import t from 'tap'
 import type { Teardown } from '../../support/etcd.ts'
-import { INVALID_SHAPES, newLeaf, startClusterWith, VALID_SHAPES, writeTree } from '../../support/pki-shapes.ts'
+import { newLeaf } from '../../support/foreign-certificates.ts'
+import { INVALID_SHAPES, startClusterWith, VALID_SHAPES, writeTree } from '../../support/pki-shapes.ts'
 import type { PkiShape } from '../../support/pki-shapes.ts'
 import {
   createJoinToken, lockkeeper, readStatus, runJoin, startServer, startVoter, temporaryDirectory

@@ -3,7 +3,7 @@ import 'reflect-metadata'
 import { AsnConvert } from '@peculiar/asn1-schema'
 import * as asn1 from '@peculiar/asn1-x509'
 import * as x509 from '@peculiar/x509'
-import { permitOnly } from '../../support/pki-shapes.ts'
+import { permitOnly } from '../../support/foreign-certificates.ts'
 
 const LOOPBACK = { iPAddress: '127.0.0.0/8' }
 const COMPANY = { directoryName: AsnConvert.parse(new x509.Name('O=Example').toArrayBuffer(), asn1.Name) }

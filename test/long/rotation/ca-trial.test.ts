@@ -13,7 +13,7 @@ import type { StoredCa } from '../../../src/pki/trust/trust.ts'
 import { findCaProblem } from '../../../src/pki/trust/validation.ts'
 import { SUPPORTED_EXTENSIONS, UNSUPPORTED_EXTENSIONS } from './ca-extensions.ts'
 import { findTestEtcd } from '../../support/etcd.ts'
-import { newCa } from '../../support/pki-shapes.ts'
+import { newCa } from '../../support/foreign-certificates.ts'
 import { RunNode } from '../../support/run-node.ts'
 import { lockkeeper, temporaryDirectory } from '../../support/server.ts'
 

@@ -7,8 +7,8 @@ import type { AddressInfo } from 'node:net'
 import { ExtendedKeyUsage, ExtendedKeyUsageExtension, Extension } from '@peculiar/x509'
 import { createEndpoint } from '../../../src/etcd/client/endpoint.ts'
 import { createEtcdHttpClient } from '../../../src/etcd/probe/http-client.ts'
-import { newCa, newLeaf, permitOnly, RSA } from '../../support/pki-shapes.ts'
-import type { LeafOptions } from '../../support/pki-shapes.ts'
+import { newCa, newLeaf, permitOnly, RSA } from '../../support/foreign-certificates.ts'
+import type { LeafOptions } from '../../support/foreign-certificates.ts'
 
 const TIMEOUT_MS = 30_000
 const ca = await newCa('etcd')

@@ -1,7 +1,7 @@
 import t from 'tap'
 import type { ServerPki } from '../../../src/pki/trust/server-pki.ts'
 import { certificateWarnings } from '../../../src/server/certificate.ts'
-import { newCa, newLeaf } from '../../support/pki-shapes.ts'
+import { newCa, newLeaf } from '../../support/foreign-certificates.ts'
 
 t.test('warns about an API certificate from another CA, unless its file has the chain up to the root', async t => {
   const [serverCa, root] = [await newCa('lockkeeper-ca'), await newCa('root')]

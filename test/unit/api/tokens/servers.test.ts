@@ -2,7 +2,7 @@ import t from 'tap'
 import type { ReplicaInfo } from '../../../../src/admission/rules/types.ts'
 import { listRegisteredUrls, listServerUrls, omitUnsafeUrl } from '../../../../src/api/tokens/servers.ts'
 import { createCa, fingerprint } from '../../../../src/pki/certificates.ts'
-import { newCa, permitOnly } from '../../../support/pki-shapes.ts'
+import { newCa, permitOnly } from '../../../support/foreign-certificates.ts'
 
 const [{ cert: ca }, { cert: etcdCa }] = [await createCa('api'), await createCa('etcd')]
 const replica = (host: string, issuer = ca): ReplicaInfo =>

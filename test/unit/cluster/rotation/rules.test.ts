@@ -11,7 +11,7 @@ import type { StartDecision, StartingMember } from '../../../../src/cluster/rota
 import { decideSettlement } from '../../../../src/member/rotation/settlement.ts'
 import type { Settlement, SettlementFacts } from '../../../../src/member/rotation/settlement.ts'
 import { createCa, crossSignCa } from '../../../../src/pki/certificates.ts'
-import { newCa } from '../../../support/pki-shapes.ts'
+import { newCa } from '../../../support/foreign-certificates.ts'
 import { policy, view, voter } from '../../../support/views.ts'
 import { CLUSTER_CA, ETCD_CA } from './helpers.ts'
 

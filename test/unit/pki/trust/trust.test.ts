@@ -20,7 +20,7 @@ import {
 } from '../../../../src/pki/trust/trust.ts'
 import type { Trust } from '../../../../src/pki/trust/trust.ts'
 import { findCaProblem, withoutTransition } from '../../../../src/pki/trust/validation.ts'
-import { newCa, permitOnly } from '../../../support/pki-shapes.ts'
+import { newCa, permitOnly } from '../../../support/foreign-certificates.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
 const DAY_MS = 24 * 3_600_000
