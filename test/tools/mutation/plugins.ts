@@ -4,18 +4,20 @@
  *
  * MUTATE_SEEDS limits the simulation's seeds per mutant. MUTATE_UNIT=0 skips the unit tests.
  */
-import { readdirSync, readFileSync } from 'node:fs'
+import { readdirSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { dirname, resolve } from 'node:path'
+import { resolve } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import { compileFunction } from 'node:vm'
-import { buildSync } from 'esbuild'
+import { buildSync, transformSync } from 'esbuild'
 import fc from 'fast-check'
 import type { runSeed } from '../sim/run.ts'
 import { Test } from './tap.ts'
 
 const UNIT_DIR = 'test/unit'
+const SIMULATION = 'test/tools/sim/run.ts'
+const IMPORT_STATEMENT = /^import [^;]*;$/gm
 /** The other tests there exercise the code around the rules, and would make each survivor several times slower. */
 const UNIT_TESTS = [
   /^admission\/(?:rules\/.*|cleanup|host-proof|state\/queue)\.test\.ts$/,
@@ -24,7 +26,7 @@ const UNIT_TESTS = [
   /^member\/(?:certificates\/ca-renewal|etcd\/consistency|fencing\/evidence|join\/decide)\.test\.ts$/
 ]
 /** These tests wait for real I/O or timers. The others use virtual time. */
-const REAL_TIME_TESTS = /ca-renewal|consistency/
+const REAL_TIME_TESTS = /ca-renewal|consistency|rotation\/rules/
 const MAX_PROPERTY_RUNS = 300
 const DEADLOCK = 'deadlock'
 const SEEDS_PER_MUTANT = Number(process.env['MUTATE_SEEDS'] ?? 20)
@@ -49,17 +51,21 @@ const fastCheck = {
   }
 }
 
-/** Returns a function that evaluates a module and our code that it imports afresh, so no state outlives a mutant. */
-function compile (file: string, contents: string, inject: string[] = []): (t?: Test) => unknown {
-  const { outputFiles: [bundle] } = buildSync({
+/** Bundles a module with our code that it imports. */
+function bundle (file: string, format: 'cjs' | 'esm', inject: string[] = []): string {
+  const { outputFiles: [output] } = buildSync({
     // esbuild was imported before Stryker entered its sandbox, so the default would bundle the unmutated sources.
     absWorkingDir: process.cwd(),
-    stdin: { contents, loader: 'ts', resolveDir: resolve(dirname(file)) },
-    inject, bundle: true, packages: 'external', platform: 'node', format: 'cjs', write: false,
+    entryPoints: [file], inject, bundle: true, packages: 'external', platform: 'node', format, write: false,
     // The status page locates its assets when it is imported.
     define: { 'import.meta.url': JSON.stringify(pathToFileURL('src/api/page/').href) }
   })
-  const evaluate = compileFunction(bundle!.text, ['module', 'require']) as (module: object, require: unknown) => void
+  return output!.text
+}
+
+/** Returns a function that evaluates a CommonJS bundle afresh, so no state outlives a mutant. */
+function compile (file: string, code: string): (t?: Test) => unknown {
+  const evaluate = compileFunction(code, ['module', 'require']) as (module: object, require: unknown) => void
   const require = createRequire(resolve(file))
   return t => {
     const module = { exports: {} }
@@ -69,11 +75,12 @@ function compile (file: string, contents: string, inject: string[] = []): (t?: T
   }
 }
 
-/** Compiles a test file. CommonJS has no top-level await, so what follows the imports becomes an async function. */
+/** Compiles a test file. CommonJS has no top-level await, so all but the bundle's imports becomes an async function. */
 function compileTest (file: string): (t: Test) => Promise<void> {
-  const source = readFileSync(file, 'utf8')
-  const [imports = ''] = /^[^]*\n(?:import .*|\}) from '.*'\n/.exec(source) ?? []
-  const load = compile(file, `${imports}export async function run () {\n${source.slice(imports.length)}}`)
+  const source = bundle(file, 'esm')
+  const imports = source.match(IMPORT_STATEMENT)?.join('\n') ?? ''
+  const wrapped = `${imports}\nexport async function run () {\n${source.replace(IMPORT_STATEMENT, '')}}`
+  const load = compile(file, transformSync(wrapped, { format: 'cjs', sourcefile: 'test.mjs' }).code)
   return async t => (load(t) as { run: () => Promise<void> }).run()
 }
 
@@ -82,7 +89,7 @@ function createRunner (): object {
   const files = process.env['MUTATE_UNIT'] === '0' ? [] : readdirSync(UNIT_DIR, { recursive: true, encoding: 'utf8' })
   const selected = files.filter(file => UNIT_TESTS.some(pattern => pattern.test(file)))
   const units = new Map(selected.map(file => [file, compileTest(`${UNIT_DIR}/${file}`)]))
-  const loadSimulation = compile('test/tools/sim/run.ts', 'export * from "./run.ts"', ['test/tools/sim/abort.ts'])
+  const loadSimulation = compile(SIMULATION, bundle(SIMULATION, 'cjs', ['test/tools/sim/abort.ts']))
   let simulation: { runSeed: typeof runSeed } | undefined
   let backgroundError: string | undefined
   process.on('unhandledRejection', error => { backgroundError = String(error) })
