@@ -1,11 +1,12 @@
 /** Tests the joins that would fail or stop the cluster. None may get as far as a new member. */
+import { spawnSync } from 'node:child_process'
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import type { JoinResponse } from '../../src/api/schemas/schemas.ts'
 import { writePair } from '../../src/pki/files.ts'
-import { startCluster, startMember } from '../support/etcd.ts'
+import { findTestEtcd, startCluster, startMember } from '../support/etcd.ts'
 import { newAutoTlsCertificate, newCa, newLeaf, RSA } from '../support/foreign-certificates.ts'
 import type { LeafOptions } from '../support/foreign-certificates.ts'
 import { freeUrl } from '../support/free-url.ts'
@@ -15,6 +16,13 @@ import {
 } from '../support/server.ts'
 import type { StatusOutput } from '../support/server.ts'
 import { until } from '../support/until.ts'
+
+const { stdout, stderr } = spawnSync(await findTestEtcd(), ['--help'], { encoding: 'utf8' })
+
+/** Returns the options of a test that needs a flag which older versions of etcd lack. */
+function requiring (flag: string): { skip: string | false } {
+  return { skip: !(stdout + stderr).includes(flag) && `this etcd has no ${flag}` }
+}
 
 /** Starts a member with mutual TLS, whose peer port has a key pair of its own. */
 async function startTlsMember (t: Test, leafOptions: LeafOptions = {}, extraArgs: readonly string[] = []) {
@@ -51,7 +59,8 @@ t.test('the response has the flags of a member without a quota', async t => {
   t.hasStrict(etcdFlags, { 'quota-backend-bytes': '-1', 'max-txn-ops': '1024' })
 })
 
-t.test('the response has the flags of a local member that serves HTTP on another port', async t => {
+const withHttpPort = requiring('--listen-client-http-urls')
+t.test('the response has the flags of a local member that serves HTTP on another port', withHttpPort, async t => {
   const flags = { 'quota-backend-bytes': '8589934592', 'max-txn-ops': '1024' }
   const extraArgs = Object.entries({ ...flags, 'listen-client-http-urls': await freeUrl() })
     .map(([name, value]) => `--${name}=${value}`)
@@ -123,7 +132,7 @@ t.test('an expired certificate of --peer-auto-tls is no finding, and blocks no j
   })
 })
 
-t.test('a member with an ECDSA key is refused if the cipher suites need RSA', async t => {
+t.test('a member with an ECDSA key is refused if the cipher suites need RSA', requiring('--tls-max-version'), async t => {
   const suites = ['--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256', '--tls-max-version=TLS1.2']
   const { pkiDir, access, countMembers } = await startTlsMember(t, { algorithm: RSA }, suites)
   const server = await startServer(t, { flags: [...access, `--pki-dir=${pkiDir}`] })
