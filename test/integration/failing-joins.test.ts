@@ -132,7 +132,8 @@ t.test('an expired certificate of --peer-auto-tls is no finding, and blocks no j
   })
 })
 
-t.test('a member with an ECDSA key is refused if the cipher suites need RSA', requiring('--tls-max-version'), async t => {
+const withTlsVersion = requiring('--tls-max-version')
+t.test('a member with an ECDSA key is refused if the cipher suites need RSA', withTlsVersion, async t => {
   const suites = ['--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256', '--tls-max-version=TLS1.2']
   const { pkiDir, access, countMembers } = await startTlsMember(t, { algorithm: RSA }, suites)
   const server = await startServer(t, { flags: [...access, `--pki-dir=${pkiDir}`] })
