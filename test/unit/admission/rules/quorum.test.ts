@@ -1,6 +1,8 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { assessQuorum, explainStaleView } from '../../../../src/admission/rules/quorum.ts'
+import {
+  areDisconnected, assessQuorum, explainStaleView, listSurvivors
+} from '../../../../src/admission/rules/quorum.ts'
 import type { QuorumState } from '../../../../src/admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../../../../src/admission/rules/types.ts'
 import { dead, following, learner, stalled, unreachable, unstarted, view, voter } from '../../../support/views.ts'
@@ -80,4 +82,26 @@ t.test('timeouts alone never amount to a lost quorum', async t => {
   t.doesNotThrow(() => {
     fc.assert(fc.property(fc.array(withoutEvidence, { minLength: 1, maxLength: 7 }), isUnknown), { seed: 1 })
   })
+})
+
+t.test('no stopped voter counts as a survivor', async t => {
+  const [m1, m2, m3] = [voter('m1'), voter('m2'), voter('m3')]
+  t.same(listSurvivors(view([m1, m2, m3]), [m1, m3]), [m2])
+  t.same(listSurvivors(view([m1, m2, m3]), []), [m1, m2, m3])
+})
+
+t.test('two members are disconnected only on evidence, and one active link refutes it', async t => {
+  type Links = Pick<ObservedMember, 'connectedPeers' | 'disconnectedPeers'>
+  const [a, b] = [voter('m1').id, voter('m2').id]
+  const cases: Record<string, [a: Links, b: Links, expected: boolean]> = {
+    'neither has metrics': [{}, {}, false],
+    'one has metrics, which omit the other': [{ connectedPeers: [] }, {}, false],
+    'both omit each other': [{ connectedPeers: [] }, { connectedPeers: [] }, true],
+    'one has lost the link': [{ connectedPeers: [], disconnectedPeers: [b] }, {}, true],
+    'one has the link': [{ connectedPeers: [b] }, { connectedPeers: [], disconnectedPeers: [a] }, false]
+  }
+  for (const [name, [first, second, expected]] of Object.entries(cases)) {
+    t.equal(areDisconnected({ id: a, ...first }, { id: b, ...second }), expected, name)
+    t.equal(areDisconnected({ id: b, ...second }, { id: a, ...first }), expected, `${name}, in reverse`)
+  }
 })

@@ -1,6 +1,8 @@
 import t from 'tap'
 import { beginRestart } from '../../../../src/admission/maintenance.ts'
-import { classifyBlocker, extendWait, limitUnitWait, NO_WAIT } from '../../../../src/admission/rules/restart.ts'
+import {
+  classifyBlocker, extendWait, limitInstallerWait, limitUnitWait, NO_WAIT
+} from '../../../../src/admission/rules/restart.ts'
 import type { RestartWait } from '../../../../src/admission/rules/restart.ts'
 import { mustWait } from '../../../../src/admission/rules/types.ts'
 import type { ClusterView } from '../../../../src/admission/rules/types.ts'
@@ -24,6 +26,7 @@ const cases: Record<string, Case> = {
   'a defragmentation': ['Defragmenting', view(three, { lock: lockHeldFor('m2') }), NO_WAIT, Infinity],
   'a voter that is down': ['MemberDown', view(three), NO_WAIT, 30_000],
   'a timeout': ['QuorumUnknown', view(three), NO_WAIT, 30_000],
+  'a busy etcd': ['EtcdBusy', view(three), NO_WAIT, 30_000],
   'no leader': ['NoQuorum', view(three), NO_WAIT, 3_000],
   'no leader, after another turn': ['NoQuorum', view(three), AFTER_TURN, 30_000],
   'no connection': ['EtcdUnreachable', undefined, NO_WAIT, 3_000],
@@ -36,6 +39,16 @@ for (const [name, [reason, cluster, wait, limitMs]] of Object.entries(cases)) {
     t.equal(limitUnitWait(TURN_TIMEOUT_MS, wait)[classifyBlocker(mustWait(reason, ''), cluster)], limitMs)
   })
 }
+
+t.test('an installer waits for every turn, and longer for a degraded cluster after one', async t => {
+  const limits = { restart: Infinity, operator: Infinity, change: Infinity, outage: 30_000, lasting: 0 }
+  t.strictSame(limitInstallerWait(NO_WAIT), { ...limits, degraded: 3_000 })
+  t.strictSame(limitInstallerWait(AFTER_TURN), { ...limits, degraded: 30_000 })
+})
+
+t.test('the time spent on an operator\'s turn adds up', async t => {
+  t.equal(extendWait(extendWait(NO_WAIT, 'operator', 7_000), 'operator', 5_000).spentMs.operator, 12_000)
+})
 
 t.test('only a turn gives a degraded cluster new time', async t => {
   const degraded = extendWait(NO_WAIT, 'degraded', 20_000)

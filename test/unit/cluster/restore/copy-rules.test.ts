@@ -1,6 +1,6 @@
 import t from 'tap'
 import {
-  chooseCopySettings, decideCopy, listLineage, selectHistory, selectOwnClusters
+  chooseCopySettings, decideCopy, listLineage, needsCaChoice, selectHistory, selectOwnClusters
 } from '../../../../src/cluster/restore/copy-rules.ts'
 import type { ClusterTraits } from '../../../../src/cluster/restore/copy-rules.ts'
 import { replaced } from '../../member/notices.ts'
@@ -49,6 +49,19 @@ testCases('in a release, data from elsewhere makes a copy even on an empty pod',
   'this release, with a member outside': [{ members: [M1, M4] }, undefined, 'replace'],
   'its own cluster, under a former domain': [{}, { lineage: ['a'] }, 'replace'],
   'a release of the same name in another Kubernetes cluster': [{ members: [M4, M5] }, {}, 'unrelated']
+})
+
+t.test('a copy gets the CAs of its original only by choice, or in a drill', async t => {
+  const noChoice = { keepCa: false, pkiDir: undefined, isDrill: false }
+  const cas = { ca: { cert: 'ca', key: 'key' }, clusterCa: undefined }
+  const copy = { copyReason: 'unrelated', cas } as const
+  t.ok(needsCaChoice(noChoice, copy, 'ca'), 'no choice')
+  t.notOk(needsCaChoice({ ...noChoice, keepCa: true }, copy, 'ca'), '--keep-ca')
+  t.notOk(needsCaChoice({ ...noChoice, pkiDir: '/pki' }, copy, 'ca'), '--pki-dir')
+  t.notOk(needsCaChoice({ ...noChoice, isDrill: true }, copy, 'ca'), 'a drill')
+  t.notOk(needsCaChoice(noChoice, copy, 'other ca'), 'it gets another CA')
+  t.notOk(needsCaChoice(noChoice, { ...copy, cas: { ...cas, ca: undefined } }, 'ca'), 'the source has no CA')
+  t.notOk(needsCaChoice(noChoice, { cas }, 'ca'), 'it is no copy')
 })
 
 t.test('a lineage has both ends of every notice', async t => {
