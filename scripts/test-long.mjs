@@ -8,6 +8,9 @@ import { existsSync, readdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
+/** `pairs` is one file, and takes more than three hours on two cores. */
+const FILE_TIMEOUT_SECONDS = 6 * 3_600
+
 const root = dirname(dirname(fileURLToPath(import.meta.url)))
 const entries = readdirSync(join(root, 'test', 'long'), { withFileTypes: true })
   .filter(({ name }) => name !== 'support')
@@ -36,7 +39,7 @@ if (unknown !== undefined) {
 const failed = []
 for (const name of requested.length > 0 ? requested : suites.keys()) {
   console.log(`\n=== ${name}`)
-  const args = ['tap', '--timeout=10800', '--jobs=1', findTests(name) ?? '']
+  const args = ['tap', `--timeout=${FILE_TIMEOUT_SECONDS}`, '--jobs=1', findTests(name) ?? '']
   const { status } = spawnSync('npx', args, { cwd: root, env, stdio: 'inherit' })
   if (status !== 0) failed.push(name)
 }

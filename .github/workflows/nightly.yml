@@ -18,8 +18,8 @@ jobs:
   long:
     name: ${{ matrix.suite }}
     runs-on: ubuntu-24.04
-    # `pairs`, `power-loss` and `versions` are the slowest. Each takes about two hours on two busy cores.
-    timeout-minutes: 180
+    # CONTRIBUTING.md has the suites' times.
+    timeout-minutes: 360
     strategy:
       fail-fast: false
       matrix:
@@ -88,7 +88,7 @@ jobs:
   k0s:
     name: ${{ matrix.suite }} on ${{ matrix.k0s }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 240
     strategy:
       fail-fast: false
       matrix:
